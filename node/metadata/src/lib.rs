@@ -39,6 +39,9 @@ pub struct Application {
     pub registered: Arc<RegisteredService>,
     pub terms: Arc<SamlTerms>,
     pub provider: Arc<ServiceProvider>,
+    /// Whether the signature of this metadata was checked with a certificate that the definition names. Otherwise the
+    /// application itself may have written what it says, such as its categories and its registrar.
+    pub is_verified: bool,
 }
 
 /// The metadata that this node knows; cheap to clone.
@@ -341,6 +344,7 @@ impl Providers {
                     registered: Arc::clone(registered),
                     terms,
                     provider,
+                    is_verified: feed.signature.is_some(),
                 });
             }
         }
@@ -360,6 +364,7 @@ impl Providers {
             Some(Application {
                 registered: Arc::clone(registered),
                 provider: read(&terms, entity_id, now).ok()??,
+                is_verified: terms.metadata.signature.is_some(),
                 terms,
             })
         })

@@ -136,6 +136,24 @@ fn what_a_replaced_key_signed_no_longer_counts() {
 }
 
 #[test]
+fn metadata_is_verified_only_where_the_definition_names_a_certificate() {
+    let folder = tempfile::tempdir().unwrap();
+    let [file, certificate] = ["all.xml", "signer.crt"].map(|name| folder.path().join(name));
+    let text = signed(group(&[WIKI], "https://a.example.org/", 5), SIGNER);
+    std::fs::write(&file, text).unwrap();
+    std::fs::write(&certificate, SIGNER.1).unwrap();
+    let signer = json!({ "metadataSignatureLocation": format!("file:{}", certificate.display()) });
+    for (terms, expected) in [(signer, true), (json!({}), false)] {
+        let (services, providers) = (in_file(&file, terms), Providers::default());
+        let draft = providers.tried(&services.by_id(1).unwrap(), WIKI, now());
+        assert_eq!(draft.unwrap().is_verified, expected);
+        providers.refresh(&services, now());
+        let found = providers.known(&services, WIKI, now());
+        assert_eq!(found.unwrap().is_verified, expected);
+    }
+}
+
+#[test]
 fn a_publisher_changes_its_key_while_both_count() {
     let folder = tempfile::tempdir().unwrap();
     let [file, certificate] = ["all.xml", "signer.crt"].map(|name| folder.path().join(name));

@@ -152,7 +152,7 @@ pub(super) fn order(is_default: Option<bool>) -> u8 {
 }
 
 /// Checks a URL that a browser will be sent to: `javascript:` would run as our own page.
-fn url(text: &str, name: &'static str) -> Result<String, Error> {
+pub(super) fn url(text: &str, name: &'static str) -> Result<String, Error> {
     let text = text.trim();
     let (scheme, rest) = text.split_once("://").ok_or(Error::Url(name))?;
     let web = matches!(&*scheme.to_ascii_lowercase(), "http" | "https");

@@ -1,7 +1,7 @@
 //! Makes the metadata of a federation shorter: what only identity providers and people need is left out.
 
 use super::source::{is_no_service, pass};
-use super::{Error, METADATA, Trust, UI, Validity};
+use super::{Error, METADATA, Trust, UI, Validity, ui};
 use crate::keys::Certificate;
 use crate::namespace::SIGNATURE;
 use crate::xml::Element;
@@ -54,9 +54,8 @@ pub fn extract(
 }
 
 fn is_unneeded(element: &Element) -> bool {
-    let is_picture = |logo: &Element| logo.text().is_ok_and(|text| text.starts_with("data:"));
     is_no_service(element)
         || UNNEEDED.iter().any(|name| element.is(METADATA, name))
         || element.is(SIGNATURE, "Signature")
-        || element.is(UI, "Logo") && is_picture(element)
+        || element.is(UI, "Logo") && ui::logo(element).is_none()
 }

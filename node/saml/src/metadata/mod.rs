@@ -14,6 +14,7 @@ mod reader;
 mod service_provider;
 mod signed;
 mod source;
+mod ui;
 mod validity;
 
 #[cfg(test)]

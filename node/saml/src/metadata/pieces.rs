@@ -25,6 +25,8 @@ pub(super) struct Piece {
     pub(super) root: Element,
     /// Whether nothing is repeated at its start.
     pub(super) is_first: bool,
+    /// How many groups, the root and then always the first element, began in an earlier piece.
+    pub(super) continued: usize,
     /// Length of the end tags that stand in a later piece.
     added: usize,
 }
@@ -80,7 +82,7 @@ impl<'a> Pieces<'a> {
         if start > 0 {
             text.push('\n');
         }
-        let repeated = text.len();
+        let (repeated, continued) = (text.len(), self.groups.len());
         let end = self.find_end(start, repeated)?;
         text.push_str(self.text.get(start..end).unwrap_or_default());
         let own = text.len();
@@ -92,6 +94,7 @@ impl<'a> Pieces<'a> {
         Ok(Piece {
             root,
             is_first: start == 0,
+            continued,
             added: text.len() - own,
         })
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::endpoint::{Consumer, Endpoint, order};
-use super::{Error, METADATA, Texts, Trust, UI, Validity, XML};
+use super::source::{Around, registrar};
+use super::{Error, Logo, METADATA, Texts, Trust, UI, Validity, XML, ui};
 use crate::encryption::Recipient;
 use crate::keys::{Certificate, KeyKind};
 use crate::namespace::{ASSERTION, PROTOCOL, SIGNATURE};
@@ -40,6 +41,18 @@ pub struct ServiceProvider {
     pub want_assertions_signed: bool,
     /// Empty if the metadata has none.
     pub display_names: Texts,
+    /// What the service is for. Each is one line of about 1,000 characters at most.
+    pub descriptions: Texts,
+    /// Where it says what it does with people's data. All are http or https addresses.
+    pub privacy_urls: Texts,
+    /// Where it says more about itself. All are http or https addresses.
+    pub information_urls: Texts,
+    /// At most four. Each address is https, or `data:` with a PNG, GIF, JPEG or WebP of at most 16 KiB.
+    pub logos: Vec<Logo>,
+    /// Who has registered it: the `registrationAuthority` of the entity, or else of the nearest group around it.
+    ///
+    /// *Security*: like a category, it is worth something only in metadata whose signature was checked.
+    pub registrar: Option<String>,
     /// What the default `AttributeConsumingService` asks for.
     pub requested_attributes: Vec<RequestedAttribute>,
     /// Values by name, for example the categories of `http://macedir.org/entity-category`.
@@ -74,10 +87,10 @@ impl ServiceProvider {
         }
     }
 
-    /// Reads an `EntityDescriptor`. `around` is the validity of the groups that it is in.
+    /// Reads an `EntityDescriptor`. `around` is what the groups say that it is in.
     pub(super) fn read(
         entity: &Element,
-        around: Validity,
+        around: &Around,
         trust: &Trust<'_>,
     ) -> Result<Self, Error> {
         let role = entity.children(METADATA, "SPSSODescriptor").find(|role| {
@@ -89,7 +102,7 @@ impl ServiceProvider {
                 .is_none_or(|all| all.any(|protocol| protocol == PROTOCOL.uri))
         });
         let role = role.ok_or(Error::Role)?;
-        let validity = Validity::read(role, Validity::read(entity, around)?)?;
+        let validity = Validity::read(role, Validity::read(entity, around.validity.clone()?)?)?;
         if trust.is_over(validity.until) {
             return Err(Error::Expired);
         }
@@ -119,6 +132,11 @@ impl ServiceProvider {
             encryption,
             want_assertions_signed: flag(role, "WantAssertionsSigned"),
             display_names: parts.display_names(entity, role, consuming),
+            descriptions: ui::descriptions(role),
+            privacy_urls: ui::pages(role, "PrivacyStatementURL"),
+            information_urls: ui::pages(role, "InformationURL"),
+            logos: ui::logos(role),
+            registrar: registrar(entity).or_else(|| around.registrar.clone()),
             requested_attributes: consuming.map_or_else(Vec::new, |service| {
                 parts.list(service, METADATA, "RequestedAttribute", requested)
             }),
@@ -214,9 +232,7 @@ impl Parts {
         role: &Element,
         consuming: Option<&Element>,
     ) -> Texts {
-        let extensions = role.children(METADATA, "Extensions");
-        let infos = extensions.flat_map(|extensions| extensions.children(UI, "UIInfo"));
-        let infos = infos.map(|info| (info, UI, "DisplayName"));
+        let infos = ui::infos(role).map(|info| (info, UI, "DisplayName"));
         let services = consuming.into_iter();
         let services = services.map(|service| (service, METADATA, "ServiceName"));
         let organizations = || entity.children(METADATA, "Organization");

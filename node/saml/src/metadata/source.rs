@@ -81,10 +81,17 @@ pub fn read(
         trust,
         wanted,
         last: String::new(),
+        registrars: BTreeMap::new(),
         entities: BTreeMap::new(),
     };
-    let none = Ok(Validity::default());
-    let head = pass(text, trust, |piece| found.collect(&piece.root, &none))?;
+    let top = Around {
+        validity: Ok(Validity::default()),
+        registrar: None,
+        depth: 0,
+    };
+    let head = pass(text, trust, |piece| {
+        found.collect(&piece.root, &top, piece.continued)
+    })?;
     Ok(Metadata {
         stamp: head.stamp,
         cache_duration: head.validity.cache,
@@ -152,28 +159,62 @@ pub(super) fn is_no_service(element: &Element) -> bool {
         && !roles.any(|role| role.is(METADATA, "SPSSODescriptor"))
 }
 
+/// Who has registered an entity, or all of a group, if it says so itself.
+pub(super) fn registrar(element: &Element) -> Option<String> {
+    let extensions = element.children(METADATA, "Extensions");
+    let mut infos = extensions.flat_map(|one| one.children(PUBLICATION, "RegistrationInfo"));
+    let authority = infos.next()?.attribute("registrationAuthority")?;
+    Some(authority.trim().to_owned())
+}
+
+/// What the groups around an entity say about it.
+pub(super) struct Around {
+    pub(super) validity: Result<Validity, Error>,
+    pub(super) registrar: Option<String>,
+    /// How many they are.
+    depth: usize,
+}
+
 /// The entities that were found so far.
 struct Found<'a, W> {
     trust: &'a Trust<'a>,
     wanted: W,
     /// The id of the last entity.
     last: String,
+    /// The registrar of the last group at each depth: a piece repeats only the tags of the groups that it continues.
+    registrars: BTreeMap<usize, Option<String>>,
     entities: BTreeMap<String, Result<ServiceProvider, Error>>,
 }
 
 impl<W: Fn(&str) -> bool> Found<'_, W> {
     /// Takes the wanted entities of an element that [`is_part`]. A mistake in a group costs only what is in it.
+    /// `continued` is as in [`Piece`], from this element on.
     fn collect(
         &mut self,
         element: &Element,
-        around: &Result<Validity, Error>,
+        around: &Around,
+        continued: usize,
     ) -> Result<(), Error> {
         if element.is(METADATA, "EntitiesDescriptor") {
-            let validity = around.clone();
-            let validity = validity.and_then(|around| Validity::read(element, around));
-            let parts = element.elements().filter(|child| is_part(child));
-            let mut parts = parts.filter(|part| !is_no_service(part));
-            return parts.try_for_each(|part| self.collect(part, &validity));
+            let known = self.registrars.entry(around.depth).or_default();
+            if continued == 0 {
+                known.clone_from(&around.registrar);
+            }
+            *known = registrar(element).or(known.take());
+            let validity = around.validity.clone();
+            let inside = Around {
+                validity: validity.and_then(|around| Validity::read(element, around)),
+                registrar: known.clone(),
+                depth: around.depth + 1,
+            };
+            let mut continued = continued.saturating_sub(1);
+            for child in element.elements() {
+                if is_part(child) && !is_no_service(child) {
+                    self.collect(child, &inside, continued)?;
+                }
+                continued = 0;
+            }
+            return Ok(());
         }
         let id = match element.attribute("entityID") {
             Some(id) => id.to_owned(),
@@ -184,12 +225,11 @@ impl<W: Fn(&str) -> bool> Found<'_, W> {
             if self.entities.len() == ENTITIES_MAX {
                 return Err(Error::TooMany("EntityDescriptor"));
             }
-            let read = |around| ServiceProvider::read(element, around, self.trust);
             // Taking one of two would let whoever comes first replace the other.
             self.entities
                 .entry(id.clone())
                 .and_modify(|entity| *entity = Err(Error::Repeated))
-                .or_insert_with(|| around.clone().and_then(read));
+                .or_insert_with(|| ServiceProvider::read(element, around, self.trust));
         }
         self.last = id;
         Ok(())

@@ -4,6 +4,7 @@ mod identity_provider;
 mod service_provider;
 mod size;
 mod source;
+mod ui;
 
 use jiff::Timestamp;
 
