@@ -71,7 +71,7 @@ impl Provider {
             "token_endpoint_auth_methods_supported": with_none,
             "introspection_endpoint_auth_methods_supported": authentication,
             "revocation_endpoint_auth_methods_supported": with_none,
-            "claims_parameter_supported": false,
+            "claims_parameter_supported": true,
             "request_parameter_supported": false,
             "request_uri_parameter_supported": false,
             "authorization_response_iss_parameter_supported": true,

@@ -49,14 +49,16 @@ pub(crate) async fn post(Extension(oidc): Extension<Oidc>, mut received: HttpReq
 
 impl RequestContext<'_> {
     /// The client, with the first language of `ui_locales` that the pages have. The parameter `locale` counts more.
-    fn in_language_of(&self, request: &Request) -> ClientInfo {
+    pub(super) fn in_language_of<'a>(
+        &self,
+        ui_locales: impl Iterator<Item = &'a str>,
+    ) -> ClientInfo {
         let look = self.sso.web.look();
         let is_there = |wanted: &Tag| {
             let mut languages = look.messages.languages();
             languages.any(|tag| tag.language() == wanted.language())
         };
-        let wanted = request.ui_locales.iter();
-        let mut wanted = wanted.filter_map(|text| Tag::parse(text));
+        let mut wanted = ui_locales.filter_map(Tag::parse);
         let locale = self.client.locale.clone();
         ClientInfo {
             locale: locale.or_else(|| wanted.find(is_there)),
@@ -84,7 +86,7 @@ impl Oidc {
         let request = request.and_then(|request| self.check(context, &registered, request));
         match request {
             Ok(request) => {
-                let client = context.in_language_of(&request);
+                let client = context.in_language_of(request.ui_locales.iter().map(String::as_str));
                 let context = RequestContext {
                     client: &client,
                     ..*context

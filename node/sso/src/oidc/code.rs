@@ -5,6 +5,7 @@ use castor_proto::ticket::TicketId;
 use serde::{Deserialize, Serialize};
 
 use super::sealed::Sealed;
+use super::single_claims::SingleClaims;
 
 /// What a code contains.
 #[derive(Serialize, Deserialize)]
@@ -14,6 +15,8 @@ pub(super) struct Code {
     pub(super) client: String,
     pub(super) redirect_uri: String,
     pub(super) scopes: Vec<String>,
+    #[serde(default, skip_serializing_if = "SingleClaims::is_empty")]
+    pub(super) claims: SingleClaims,
     /// What it wants to read about the way of signing in.
     pub(super) acr: Vec<String>,
     pub(super) nonce: Option<String>,
@@ -25,7 +28,12 @@ impl Sealed for Code {
 }
 
 impl Code {
-    pub(super) fn new(ticket: &TicketId, sender: &Sender, request: &Request) -> Self {
+    pub(super) fn new(
+        ticket: &TicketId,
+        sender: &Sender,
+        request: &Request,
+        claims: SingleClaims,
+    ) -> Self {
         let essential = &request.claims.essential_acr;
         let acr = if essential.is_empty() {
             &request.acr_values
@@ -37,6 +45,7 @@ impl Code {
             client: sender.client_id.clone(),
             redirect_uri: sender.redirect_uri.clone(),
             scopes: request.scopes.clone(),
+            claims,
             acr: acr.clone(),
             nonce: request.nonce.clone(),
             challenge: request.code_challenge.clone(),

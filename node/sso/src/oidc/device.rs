@@ -21,6 +21,7 @@ use super::code::Code;
 use super::device_authorization::{NOWHERE, Wanted};
 use super::disclosure::disclosed;
 use super::sealed::Sealed;
+use super::single_claims::SingleClaims;
 use crate::sign_in::login::service_info;
 use crate::sign_in::request::{HttpRequest, RequestContext, set_cookie};
 use crate::sign_in::target::{Granted, LoginRefusal, NoTicket, Onward, Protocol, Target};
@@ -240,6 +241,7 @@ impl Onward for Typed {
             client: self.wanted.client.clone(),
             redirect_uri: NOWHERE.to_owned(),
             scopes: self.wanted.scopes.clone(),
+            claims: SingleClaims::default(),
             acr: Vec::new(),
             nonce: None,
             challenge: None,
@@ -261,7 +263,7 @@ impl Onward for Typed {
         };
         let cookie = proof::may_need(context.headers, false).then(|| proof::cookie(&execution));
         let (registered, person) = (&granted.target.registered, &granted.session.tgt.principal);
-        let learns = disclosed(context, registered, &self.wanted.scopes, person);
+        let learns = disclosed(context, registered, (&self.wanted.scopes, &[]), person);
         let page = DevicePage::Question(Box::new(DeviceQuestion {
             execution: execution.to_string(),
             service,

@@ -22,15 +22,15 @@ pub(super) fn is_asked(context: &RequestContext<'_>, registered: &RegisteredServ
     asks && context.sso.config.load().oidc.ask_consent
 }
 
-/// What the application learns about this person with these scopes.
+/// What the application learns about this person with these scopes and single claims.
 pub(super) fn disclosed(
     context: &RequestContext<'_>,
     registered: &RegisteredService,
-    scopes: &[String],
+    (scopes, single): (&[String], &[String]),
     person: &Principal,
 ) -> Option<Disclosure> {
     let terms = registered.oidc.as_ref()?;
-    let told = registered.tell(person, scopes, &context.names())?;
+    let told = context.told_with(registered, person, (scopes, single))?;
     let name = match &terms.subject {
         Subject::Public => SUBJECT,
         Subject::Pairwise { .. } => PSEUDONYM,

@@ -23,6 +23,8 @@ use castor_web::paths::{
 
 /// How long applications may keep the answers.
 const KEPT: HeaderValue = HeaderValue::from_static("public, max-age=900");
+/// The claims that need no scope.
+const ABOUT_SIGN_IN: [&str; 5] = ["sub", "auth_time", "acr", "amr", "sid"];
 
 /// Answers `GET /oidc/.well-known/openid-configuration`.
 pub(crate) async fn get(Extension(oidc): Extension<Oidc>, received: HttpRequest) -> Response {
@@ -47,6 +49,7 @@ pub(crate) async fn get(Extension(oidc): Extension<Oidc>, received: HttpRequest)
     let own = context.names().scopes;
     let scopes = SCOPES.iter().map(|(scope, _)| *scope);
     let claims = SCOPES.iter().flat_map(|(_, claims)| claims.iter().copied());
+    let claims = ABOUT_SIGN_IN.into_iter().chain(claims);
     let claims = claims.chain(own.values().flatten().map(String::as_str));
     let provider = Provider {
         issuer: issuer.name.clone(),

@@ -1,81 +1,152 @@
 //! Signing out: applications send people to `/oidc/oidcLogout`, and are told of the end of a session: by a signed token,
 //! or by the browser, which loads an address of theirs.
 
-use std::sync::Arc;
-
 use axum::Extension;
 use axum::response::Response;
 use castor_oidc::authorization::add_query;
 use castor_oidc::claims::LogoutToken;
 use castor_oidc::jws::{Kind, sign, verify};
 use castor_oidc::redirect_uri;
+use http::Method;
 use jiff::SignedDuration;
+use serde::{Deserialize, Serialize};
 
 use super::Oidc;
 use super::client::posted;
 use super::issuer::Issuer;
 use super::keys::{published, signing};
+use super::sealed::Sealed;
 use super::token::session_name;
 use crate::sign_in::front_logout::Last;
 use crate::sign_in::request::{HttpRequest, RequestContext};
 use crate::slo::{ApplicationVisit, Carrier, Letter, Letters, NoLetter};
-use castor_cluster::tickets::began_in;
+use castor_cluster::tickets::{Found, began_in};
 use castor_config::Config;
 use castor_ops::outbound::{Posted, Reach};
 use castor_services::RegisteredService;
 use castor_services::definition::LogoutType;
+use castor_services::oidc::names;
 use castor_web::form::{self, Form};
 use castor_web::headers;
+use castor_web::pages::ErrorKind;
 use castor_web::purpose;
 
 /// How long an application may take to read a logout token.
 const TOKEN_LIFE: SignedDuration = SignedDuration::from_mins(2);
 
-/// Answers `GET` and `POST /oidc/oidcLogout`.
-pub(crate) async fn end(Extension(oidc): Extension<Oidc>, mut received: HttpRequest) -> Response {
-    let form = posted(&mut received).await;
-    let context = received.context();
-    let asked = form.or_else(|| received.query().ok()).unwrap_or_default();
-    let (client, is_proven) = oidc.client_of(&context, &asked);
-    let last = client.and_then(|client| return_to(&client, &asked));
-    let is_meant = purpose::is_meant(&received.head.method, &received.head.headers);
-    let confirms = context.sso.config.load().logout.confirm && !is_proven;
-    if !is_meant || (confirms && context.presented().held().is_some()) {
-        return context.ask_whether_to_sign_out(None, None);
-    }
-    context.sign_out(None, last).await
+/// The parameter with a [`Wish`] that came as a form.
+const CHECKED: &str = "checked";
+
+/// A request to sign somebody out, after it was checked. Nothing counts of one with a mistake.
+#[derive(Default, Serialize, Deserialize)]
+struct Wish {
+    /// The application and the person that an id token of ours names.
+    hint: Option<(String, String)>,
+    /// Where the browser goes in the end: an address of the application, with its state.
+    next: Option<String>,
 }
 
-/// Where the browser goes in the end: to an address of the application, with its state.
-fn return_to(client: &RegisteredService, asked: &Form) -> Option<Last> {
-    let uri = asked.one("post_logout_redirect_uri").ok()??;
-    let is_own = client.logout_urls.iter().any(|url| url == uri);
-    if !(is_own && redirect_uri::check(uri).is_ok() || client.takes_redirect_uri(uri)) {
-        return None;
+impl Sealed for Wish {
+    const PREFIX: &str = "LO-";
+}
+
+/// Answers `GET` and `POST /oidc/oidcLogout`.
+pub(crate) async fn end(Extension(oidc): Extension<Oidc>, mut received: HttpRequest) -> Response {
+    let form = posted(&mut received)
+        .await
+        .filter(|form| form.iter().next().is_some());
+    let context = received.context();
+    let asked = form.or_else(|| received.query().ok()).unwrap_or_default();
+    let given = |name| asked.one(name).ok().flatten();
+    let client = context.in_language_of(given("ui_locales").unwrap_or_default().split(' '));
+    let context = RequestContext {
+        client: &client,
+        ..context
+    };
+    let checked = given(CHECKED).and_then(|text| context.open(text));
+    let wish = checked.unwrap_or_else(|| {
+        let wish = oidc.wish(&context, &asked);
+        let wish = wish.inspect_err(|why| tracing::warn!("a logout does not lead back: {why}"));
+        wish.unwrap_or_default()
+    });
+    let head = &received.head;
+    if head.method == Method::POST && context.presented().held().is_none() {
+        // Browsers may keep the cookie back when another site posts a form. They send it after a redirect.
+        return match context.seal(&wish) {
+            Some(wish) => context.redirect(&format!("{}?{CHECKED}={}", head.uri.path(), &*wish)),
+            None => context.error(ErrorKind::Failed),
+        };
     }
-    let state = asked.one("state").ok().flatten();
-    let state = state.map(|state| ("state", state.to_owned()));
-    Some(Last::Url(add_query(uri, state.as_slice())))
+    let last = wish.next.clone().map(Last::Url);
+    if purpose::is_meant(&head.method, &head.headers) && !context.must_ask(&wish).await {
+        return context.sign_out(None, last).await;
+    }
+    let page = match last {
+        Some(last) => context.ask_for_application(None, Some(last), wish.next),
+        None => Some(context.ask_whether_to_sign_out(None, None)),
+    };
+    page.unwrap_or_else(|| context.error(ErrorKind::Failed))
+}
+
+impl RequestContext<'_> {
+    /// Whether there may be a session, and no application has proven that it means this person. Any site can send a browser here.
+    async fn must_ask(&self, wish: &Wish) -> bool {
+        let session = match self.presented().held() {
+            Some(id) => self.sso.tickets.session(id).await,
+            None => Found::Gone,
+        };
+        let session = match session {
+            Found::Live(session) => session,
+            Found::Gone => return false,
+            Found::Undecided => return true,
+        };
+        // Not by `sid`: that changes when somebody types the password again.
+        !wish.hint.as_ref().is_some_and(|(client, subject)| {
+            let client = self.sso.services.client(client);
+            let told = client
+                .and_then(|client| self.told_with(&client, &session.tgt.principal, (&[], &[])));
+            told.is_some_and(|told| told.subject == *subject)
+        })
+    }
 }
 
 impl Oidc {
-    /// The application that wants somebody signed out, and whether an id token proves it. The token may have expired.
-    fn client_of(
-        &self,
-        context: &RequestContext<'_>,
-        asked: &Form,
-    ) -> (Option<Arc<RegisteredService>>, bool) {
-        let services = &context.sso.services;
-        let hint = asked.one("id_token_hint").ok().flatten();
-        let keys = published(&self.keys.load());
-        let hint = hint.and_then(|hint| verify(hint, Kind::IdToken, &keys).ok());
-        let audiences = hint.as_ref().and_then(|claims| claims.audiences().ok());
-        let named = audiences.into_iter().flatten().next();
-        if let Some(client) = named.and_then(|id| services.client(id)) {
-            return (Some(client), true);
+    /// Checks a request. The id token in it may have expired. The error is for operators.
+    fn wish(&self, context: &RequestContext<'_>, asked: &Form) -> Result<Wish, String> {
+        let given = |name| asked.one(name).map_err(|error| error.to_string());
+        let hint = given("id_token_hint")?.map(|hint| {
+            let hint = self.read_hint(hint);
+            hint.ok_or("id_token_hint is no id token that a published key has signed")
+        });
+        let hint = hint.transpose()?;
+        let proven = hint.as_ref().map(|(client, _)| client.as_str());
+        let named = given("client_id")?;
+        if proven.zip(named).is_some_and(|(one, other)| one != other) {
+            return Err("client_id and id_token_hint name different applications".to_owned());
         }
-        let id = asked.one("client_id").ok().flatten();
-        (id.and_then(|id| services.client(id)), false)
+        let Some(uri) = given("post_logout_redirect_uri")? else {
+            return Ok(Wish { hint, next: None });
+        };
+        let id = proven.or(named);
+        let id = id.ok_or("the application must send id_token_hint or client_id")?;
+        let client = context.sso.services.client(id);
+        let client = client.ok_or("the application has no definition")?;
+        let is_own = client.logout_urls.iter().any(|url| url == uri);
+        if !(is_own && redirect_uri::check(uri).is_ok() || client.takes_redirect_uri(uri)) {
+            return Err(format!(
+                "the definition of {id} must cover its post_logout_redirect_uri"
+            ));
+        }
+        let state = given("state")?.map(|state| ("state", state.to_owned()));
+        let next = Some(add_query(uri, state.as_slice()));
+        Ok(Wish { hint, next })
+    }
+
+    /// The application and the person in an id token of ours.
+    fn read_hint(&self, hint: &str) -> Option<(String, String)> {
+        let claims = verify(hint, Kind::IdToken, &published(&self.keys.load())).ok()?;
+        let client = claims.audiences().ok()?.into_iter().next()?;
+        Some((client.to_owned(), claims.text("sub").ok()??.to_owned()))
     }
 }
 
@@ -103,6 +174,7 @@ impl Letters for Oidc {
                 carrier: Carrier::Frame,
             });
         }
+        let told = service.tell(visit.principal, &[], &names(&config.oidc));
         let token = LogoutToken {
             issuer,
             client_id: &terms.client_id,
@@ -110,7 +182,7 @@ impl Letters for Oidc {
             expires: visit.now + TOKEN_LIFE,
             jti: &visit.id,
             session: Some(&session),
-            subject: None,
+            subject: told.as_ref().map(|told| told.subject.as_str()),
         };
         let keys = self.keys.load();
         let key = signing(&keys, terms.signing).ok_or_else(|| not_now("no key signs"))?;

@@ -17,7 +17,8 @@
 //! ([`sealed`]): any node opens them, and looks at the session.
 //!
 //! [`client_credentials`] has the tokens that applications get for themselves. [`client`] finds out which application sends a
-//! request, [`person`] says what it learns, [`disclosure`] what people are asked about that, and [`keys`] has the keys that sign.
+//! request, [`person`] and [`single_claims`] say what it learns, [`disclosure`] what people are asked about that, and [`keys`] has the
+//! keys that sign.
 
 mod authorize;
 mod client;
@@ -35,6 +36,7 @@ mod offline;
 mod person;
 mod request;
 mod sealed;
+mod single_claims;
 mod token;
 mod userinfo;
 

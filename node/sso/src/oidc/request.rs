@@ -18,6 +18,7 @@ use super::code::Code;
 use super::disclosure::{disclosed, is_asked};
 use super::issuer::Issuer;
 use super::person::acr;
+use super::single_claims::SingleClaims;
 use crate::consents::Disclosure;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::{Granted, LoginRefusal, NoTicket, Onward, Protocol, Target};
@@ -100,7 +101,10 @@ impl Pending {
         let mut changed = RegisteredService::clone(registered);
         let counts = |factor: &Factor| wanted.iter().any(|one| one.factors.contains(factor));
         let factors: Vec<Factor> = Factor::ALL.into_iter().filter(counts).collect();
-        if is_demand && wanted.iter().all(|context| context.wants_factor()) {
+        if wanted.iter().any(|context| !context.wants_factor()) {
+            // It takes a password too, so nobody has to set up a factor.
+            changed.factors.of_owners = true;
+        } else if is_demand {
             changed.factors = changed.factors.insisting(&factors);
         } else {
             changed.factors.requested = factors;
@@ -188,6 +192,23 @@ impl Back {
         };
         request.max_age.is_none_or(is_recent) && request.claims.subject.iter().all(is_meant)
     }
+
+    /// The single claims that the application wants and gets.
+    fn single_claims(&self, context: &RequestContext<'_>, person: &Principal) -> SingleClaims {
+        let request = &self.pending.request;
+        let names = request_claims(request);
+        if names.is_empty() {
+            return SingleClaims::default();
+        }
+        let told = context.told_with(&self.registered, person, (&request.scopes, &names));
+        let told = told.map(|told| SingleClaims::among(&request.claims, &told));
+        told.unwrap_or_default()
+    }
+}
+
+/// The names of all single claims in a request.
+fn request_claims(request: &Request) -> Vec<String> {
+    [&*request.claims.id_token, &request.claims.userinfo].concat()
 }
 
 impl Onward for Back {
@@ -211,7 +232,8 @@ impl Onward for Back {
         if !demanded.is_empty() && acr(demanded, &tgt.principal).is_none() {
             return context.answer(sender, name, Err(Error::UnmetAuthenticationRequirements));
         }
-        match context.seal(&Code::new(granted.ticket, sender, request)) {
+        let claims = self.single_claims(context, &tgt.principal);
+        match context.seal(&Code::new(granted.ticket, sender, request, claims)) {
             Some(code) => context.answer(sender, name, Ok(&code)),
             None => context.error(ErrorKind::Failed),
         }
@@ -237,7 +259,8 @@ impl Onward for Back {
             return None;
         }
         let request = &self.pending.request;
-        let disclosed = disclosed(context, &self.registered, &request.scopes, person)?;
+        let wanted = (&*request.scopes, &*request_claims(request));
+        let disclosed = disclosed(context, &self.registered, wanted, person)?;
         Some(Disclosure {
             asks_again: request.prompt.consent,
             ..disclosed

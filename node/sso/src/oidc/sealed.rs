@@ -8,6 +8,7 @@ use castor_proto::ticket::TicketKey;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::single_claims::SingleClaims;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Grant;
 
@@ -48,6 +49,9 @@ pub(super) struct AccessToken {
     pub(super) grant: GrantName,
     pub(super) client: String,
     pub(super) scopes: Vec<String>,
+    /// Single claims for userinfo.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) claims: Vec<String>,
     /// Its end, in ticket time.
     pub(super) until: u64,
 }
@@ -62,6 +66,8 @@ pub(super) struct RefreshToken {
     pub(super) grant: GrantName,
     pub(super) client: String,
     pub(super) scopes: Vec<String>,
+    #[serde(default, skip_serializing_if = "SingleClaims::is_empty")]
+    pub(super) claims: SingleClaims,
     /// Its place in the chain.
     pub(super) number: u64,
 }

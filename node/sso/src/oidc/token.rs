@@ -18,6 +18,7 @@ use super::issuer::Issuer;
 use super::keys::signing;
 use super::person::{acr_or_usual, amr};
 use super::sealed::{AccessToken, RefreshToken};
+use super::single_claims::SingleClaims;
 use crate::consents::LASTING;
 use crate::sign_in::request::{HttpRequest, RequestContext, log_ticket};
 use crate::sign_in::service_ticket::Destination;
@@ -54,6 +55,7 @@ struct SignIn<'a> {
     scopes: Vec<String>,
     /// What the next refresh token keeps, also when the application asks for less now.
     lasting: Vec<String>,
+    claims: &'a SingleClaims,
     acr: &'a [String],
     nonce: Option<&'a str>,
     /// When the grant ends. Nobody remembers for longer that it was revoked.
@@ -240,6 +242,7 @@ impl Oidc {
             grant,
             scopes: code.scopes.clone(),
             lasting: code.scopes.clone(),
+            claims: &code.claims,
             acr: &code.acr,
             nonce: code.nonce.as_deref(),
             until: first.unwrap_or(session.hard_expiry),
@@ -319,6 +322,7 @@ impl Oidc {
                 scopes
             },
             lasting: token.scopes,
+            claims: &token.claims,
             acr: &[],
             nonce: None,
             until,
@@ -368,6 +372,7 @@ impl Oidc {
             grant: sign_in.grant.into(),
             client: terms.client_id.clone(),
             scopes: scopes.clone(),
+            claims: sign_in.claims.userinfo.clone(),
             until,
         };
         let access = context.seal(&access).ok_or(Error::TemporarilyUnavailable)?;
@@ -376,6 +381,7 @@ impl Oidc {
                 grant: sign_in.grant.into(),
                 client: terms.client_id.clone(),
                 scopes: sign_in.lasting.clone(),
+                claims: sign_in.claims.clone(),
                 number,
             })
         });
@@ -405,10 +411,8 @@ impl Oidc {
     ) -> Result<Secret, Error> {
         let (client, session) = (sign_in.client, sign_in.session);
         let principal = &session.tgt.principal;
-        let told = client
-            .registered
-            .tell(principal, &sign_in.scopes, &context.names());
-        let Some(told) = told else {
+        let wanted = (&*sign_in.scopes, &*sign_in.claims.id_token);
+        let Some(told) = context.told_with(&client.registered, principal, wanted) else {
             let who = Some(principal.id.as_str());
             return Err(context.no_tokens(client, who, "the person has no user name here"));
         };

@@ -110,7 +110,7 @@ impl RequestContext<'_> {
         } = known;
         let terms = registered.oidc.as_ref()?;
         let principal = &session.tgt.principal;
-        let told = registered.tell(principal, &token.scopes, &self.names())?;
+        let told = self.told_with(registered, principal, (&token.scopes, &token.claims))?;
         let auth_time = self.sso.tickets.date(session.tgt.authenticated_at);
         let userinfo = Userinfo {
             subject: &told.subject,

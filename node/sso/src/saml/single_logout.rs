@@ -257,7 +257,7 @@ impl RequestContext<'_> {
         let next = provider.consumer(Wish::default()).ok();
         let next = next.map(|consumer| consumer.location.clone());
         let last = asked.last(relay_state);
-        let page = self.ask_for_application(&provider.entity_id, last, next);
+        let page = self.ask_for_application(Some(&provider.entity_id), last, next);
         page.unwrap_or_else(|| self.error(ErrorKind::Failed))
     }
 

@@ -187,15 +187,16 @@ impl RequestContext<'_> {
     }
 
     /// The same page for a logout that an application wants, but has not proven to want. After a "yes", the browser ends at
-    /// `last`.
+    /// `last`, and all applications are told but `application`.
     pub(crate) fn ask_for_application(
         &self,
-        application: &str,
+        application: Option<&str>,
         last: Option<Last>,
         next: Option<String>,
     ) -> Option<Response> {
         let (ring, nonce) = (self.sso.tickets.keyring(), self.sso.nonce());
-        let text = serde_json::to_vec(&(application, last)).ok()?;
+        // A text in any case, as older nodes read it. No address is empty.
+        let text = serde_json::to_vec(&(application.unwrap_or_default(), last)).ok()?;
         let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, CONTEXT, nonce, &text).ok()?;
         let query = format!("{ASKED_BY}={}", sealed.to_text());
         Some(self.ask_whether_to_sign_out(Some(&query), next))

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use axum::Router;
 use axum::http::StatusCode;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use castor_cluster::documents::oidc_key::StoredKey;
 use castor_cluster::documents::saml_key::KeyState;
 use castor_cluster::documents::{Change, Documents, OIDC_KEY, Seen};
@@ -15,6 +18,7 @@ use castor_replication::engine::Config;
 use castor_web::form::{Form, encode};
 use serde_json::{Map, Value, json};
 
+use crate::factors::with_password;
 use crate::util::{Answer, Browser, Cluster, Options};
 
 pub(super) const AUTHORIZE: &str = "/cas/oidc/oidcAuthorize";
@@ -29,6 +33,10 @@ pub(super) const PKCE: [(&str, &str); 2] = [
     ("code_challenge", CHALLENGE),
     ("code_challenge_method", "S256"),
 ];
+
+pub(super) const CASUSER: (&str, &str) = ("casuser", "Mellon");
+/// Has an attribute for each scope of the standard.
+pub(super) const JANE: (&str, &str) = ("jdoe7", "Mellon");
 
 /// An application, as it introduces itself.
 #[derive(Debug, Clone, Copy)]
@@ -254,6 +262,19 @@ impl Stage {
         carried(&answer, app)
     }
 
+    /// The same as somebody else than `casuser`, up to the tokens.
+    pub(super) async fn tokens_of(
+        &self,
+        (browser, person): (&mut Browser, (&str, &str)),
+        app: App,
+        more: &[(&str, &str)],
+    ) -> Value {
+        let (node, path) = (&self.cluster.nodes[0], request(app, more));
+        let (answer, _) = with_password(browser, node, &path, person).await;
+        let code = &carried(&answer, app)["code"];
+        granted(&self.redeem(0, app, code, &[]).await)
+    }
+
     /// The code of somebody who signs in now.
     pub(super) async fn code(&self, app: App, more: &[(&str, &str)]) -> String {
         let mut fields = self.sign_in(&mut Browser::new(), app, more).await;
@@ -307,12 +328,16 @@ impl Stage {
         program.get(self.router(node), USERINFO).await
     }
 
+    /// The published keys.
+    pub(super) async fn keys(&self, node: usize) -> Vec<Jwk> {
+        let mut program = Browser::new();
+        let set = program.get(self.router(node), "/cas/oidc/jwks").await;
+        jwk::read_set(&set.body).unwrap()
+    }
+
     /// What an `id_token` says, if a published key has signed it.
     pub(super) async fn verified(&self, node: usize, tokens: &Value) -> Map<String, Value> {
-        let set = Browser::new()
-            .get(self.router(node), "/cas/oidc/jwks")
-            .await;
-        let keys = jwk::read_set(&set.body).unwrap();
+        let keys = self.keys(node).await;
         let token = tokens["id_token"].as_str().unwrap();
         let claims = jws::verify(token, Kind::IdToken, &keys).unwrap();
         claims.all().clone()
@@ -399,6 +424,27 @@ pub(super) fn granted(answer: &Answer) -> Value {
     assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
     assert_eq!(answer.header("access-control-allow-origin"), "*");
     serde_json::from_str(&answer.body).unwrap()
+}
+
+/// The same claims without a signature, with that of a stranger, and with one that anybody can make from the public key.
+pub(super) fn forgeries(token: &str, kind: Kind, key: &Jwk) -> [String; 3] {
+    let claims = token.split('.').nth(1).unwrap();
+    let signed = |algorithm: &str| {
+        let header = json!({ "alg": algorithm, "kid": key.kid });
+        format!("{}.{claims}", URL_SAFE_NO_PAD.encode(header.to_string()))
+    };
+    let public = jwk::set(std::slice::from_ref(key)).to_string();
+    let public = hmac::Key::new(hmac::HMAC_SHA256, public.as_bytes());
+    let tag = URL_SAFE_NO_PAD.encode(hmac::sign(&public, signed("HS256").as_bytes()));
+    let claims = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(claims).unwrap()).unwrap();
+    let keys = client_keys();
+    let stranger = keys.iter().find(|own| *own.key.public() != key.key);
+    let kid = key.kid.as_deref().unwrap();
+    [
+        format!("{}.", signed("none")),
+        format!("{}.{tag}", signed("HS256")),
+        jws::sign(kind, &claims, kid, &stranger.unwrap().key).unwrap(),
+    ]
 }
 
 /// One of these members.

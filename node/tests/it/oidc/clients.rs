@@ -5,11 +5,13 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use castor_cluster::tickets::UsedOnce;
+use castor_oidc::jwk::Jwk;
 use castor_oidc::jws::{Kind, sign};
 use serde_json::json;
 
 use super::application::{
-    ISSUER, NOTES, PHONE, SIGNER, Stage, TOKEN, client_keys, granted, redemption, refused,
+    ISSUER, NOTES, PHONE, SIGNER, Stage, TOKEN, client_keys, forgeries, granted, redemption,
+    refused,
 };
 use crate::util::Browser;
 
@@ -99,6 +101,14 @@ async fn a_signed_assertion_is_good_once() {
     let answer = show(0, &first, &elsewhere).await;
     refused(&answer, 401, "invalid_client");
     let good = assertion(&stage, "1", ISSUER);
+    let own = client_keys().remove(0);
+    let own = Jwk {
+        kid: Some(own.kid),
+        key: own.key.public().clone(),
+    };
+    for forged in forgeries(&good, Kind::ClientAssertion, &own) {
+        refused(&show(0, &first, &forged).await, 401, "invalid_client");
+    }
     granted(&show(0, &first, &good).await);
     for node in 0..2 {
         let answer = show(node, &second, &good).await;
@@ -107,4 +117,12 @@ async fn a_signed_assertion_is_good_once() {
     let endpoint = format!("https://sso.example.edu{TOKEN}");
     let next = assertion(&stage, "2", &endpoint);
     granted(&show(1, &second, &next).await);
+
+    for round in 3..13 {
+        let one = stage.code(SIGNER, &[]).await;
+        let other = stage.code(SIGNER, &[]).await;
+        let both = assertion(&stage, &round.to_string(), ISSUER);
+        let (one, other) = tokio::join!(show(0, &one, &both), show(1, &other, &both));
+        assert!(one.status != 200 || other.status != 200, "round {round}");
+    }
 }

@@ -114,3 +114,17 @@ async fn an_application_gets_only_the_scopes_of_its_definition() {
     let tokens = granted(&stage.redeem(0, NOTES, &code, &[]).await);
     assert_eq!(tokens["scope"], "openid email");
 }
+
+#[tokio::test]
+async fn a_code_that_is_used_again_later_also_ends_the_tokens_that_followed() {
+    let stage = Stage::start(1).await;
+    let code = stage.code(NOTES, &[]).await;
+    let first = granted(&stage.redeem(0, NOTES, &code, &[]).await);
+    stage.next_second().await;
+    let token = text(&first, "refresh_token");
+    let second = granted(&stage.renew(0, NOTES, token, &[]).await);
+    let again = stage.redeem(0, NOTES, &code, &[]).await;
+    refused(&again, 400, "invalid_grant");
+    stage.are_dead(&first).await;
+    stage.are_dead(&second).await;
+}

@@ -4,7 +4,7 @@ use castor_authn::Identity;
 use castor_sso::consents::Allowed;
 use serde_json::json;
 
-use super::application::{App, Fields, Stage, carried, granted, refused, request, text};
+use super::application::{App, CASUSER, Fields, Stage, carried, granted, refused, request, text};
 use crate::util::sites::{browser, follow, hidden, open_as};
 use crate::util::{Answer, Browser, Options};
 
@@ -22,7 +22,6 @@ const VAULT: App = App {
 };
 const LOGIN: &str = "/cas/login";
 const ACCOUNT: &str = "/cas/account";
-const CASUSER: (&str, &str) = ("casuser", "Mellon");
 
 /// A node that remembers answers.
 async fn stage() -> Stage {
@@ -74,6 +73,7 @@ impl Stage {
 fn form(page: &Answer, event: &str) -> (String, Fields) {
     let is_asked = page.body.contains("Do you allow this?");
     assert!(is_asked, "{page:?}");
+    assert!(page.refuses_frames(), "{page:?}");
     let end = format!("name=\"_eventId\" value=\"{event}\"");
     let at = page.body.find(&end).unwrap();
     let start = page.body[..at].rfind("<form").unwrap();
@@ -151,6 +151,18 @@ async fn a_person_sees_what_really_goes_there_and_is_asked_once() {
         let times = actions.iter().filter(|one| *one == action).count();
         assert_eq!(times, 1, "{action}");
     }
+}
+
+#[tokio::test]
+async fn a_single_claim_is_shown_like_those_of_a_scope() {
+    let stage = stage().await;
+    let mut jane = Browser::new();
+    jane.sign_in(stage.router(0), LOGIN).await;
+    let page = stage.visit(&mut jane, &[("scope", "openid")]).await;
+    carried(&stage.reply(&mut jane, &page, "proceed").await, DIARY);
+    let claims = ("claims", r#"{"userinfo": {"email": null}}"#);
+    let page = stage.visit(&mut jane, &[("scope", "openid"), claims]).await;
+    assert!(page.body.contains("casuser@example.edu"), "{page:?}");
 }
 
 #[tokio::test]

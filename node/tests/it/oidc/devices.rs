@@ -42,6 +42,7 @@ impl Stage {
         assert!(login.starts_with("/cas/login?service="), "{answer:?}");
         let answer = person.sign_in(self.router(nodes[1]), login).await;
         assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
+        assert!(answer.refuses_frames(), "{answer:?}");
         answer
     }
 
@@ -79,7 +80,7 @@ async fn a_device_gets_tokens_after_its_person_says_yes_whichever_nodes_they_ask
     let mut person = Browser::new();
     let typed = code.replace('-', "").to_lowercase();
     let page = stage.type_code(&mut person, [1, 2], &typed).await;
-    for shown in ["screen", code, "casuser"] {
+    for shown in ["Did you start this?", "screen", code, "casuser"] {
         assert!(page.body.contains(shown), "{shown}: {page:?}");
     }
     let answer = stage.answer(&mut person, 1, &page, "proceed").await;

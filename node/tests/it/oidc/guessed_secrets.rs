@@ -76,3 +76,17 @@ async fn whoever_corrects_the_secret_gets_in_at_once_and_starts_anew() {
         granted(&answer.await);
     }
 }
+
+#[tokio::test]
+async fn a_thousand_guesses_do_not_lock_the_application_out() {
+    let stage = Stage::start(1).await;
+    let mut judged = 0;
+    for guess in 0..1_000 {
+        let secret = format!("wrong{guess}");
+        let answer = stage.show_secret(0, HERE, ROBOT.client_id, &secret).await;
+        judged += u32::from(answer.status != StatusCode::TOO_MANY_REQUESTS);
+    }
+    assert!((10..20).contains(&judged), "{judged}");
+    let answer = stage.show_secret(0, ELSEWHERE, ROBOT.client_id, ROBOT.secret);
+    granted(&answer.await);
+}

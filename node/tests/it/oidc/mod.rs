@@ -1,6 +1,7 @@
 //! The OpenID Connect provider: what applications get from it, and what strangers do not.
 
 mod application;
+mod claims;
 mod client_credentials;
 mod clients;
 mod codes;
@@ -10,6 +11,7 @@ mod guessed_secrets;
 mod logout;
 mod offline;
 mod operators;
+mod parameters;
 mod passive;
 mod refresh;
 mod revocation;

@@ -2,7 +2,9 @@
 
 use serde_json::json;
 
-use super::application::{NOTES, PHONE, Stage, TOKEN, WIKI, granted, redemption, refused, text};
+use super::application::{
+    NOTES, PHONE, Stage, TOKEN, WIKI, carried, granted, redemption, refused, request, text,
+};
 use crate::util::{Answer, Browser};
 
 const REVOKE: &str = "/cas/oidc/revoke";
@@ -71,8 +73,14 @@ async fn only_applications_with_a_secret_can_ask_about_tokens() {
 #[tokio::test]
 async fn a_code_that_two_show_at_once_is_good_for_one_at_most() {
     let stage = Stage::start(3).await;
+    let mut browser = Browser::new();
     for round in 0..20 {
-        let code = stage.code(NOTES, &[]).await;
+        if round % 20 == 0 {
+            browser = Browser::new();
+            browser.sign_in(stage.router(0), "/cas/login").await;
+        }
+        let answer = stage.ask(&mut browser, &request(NOTES, &[])).await;
+        let code = carried(&answer, NOTES).remove("code").unwrap();
         let fields = redemption(NOTES, &code, &[]);
         let mut programs = [Browser::new(), Browser::new(), Browser::new()];
         let [first, second, third] = &mut programs;

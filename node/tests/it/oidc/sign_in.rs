@@ -106,6 +106,32 @@ async fn discovery_names_the_issuer_of_the_tokens() {
         document["id_token_signing_alg_values_supported"],
         json!(["RS256"])
     );
+    for (name, value) in document.as_object().unwrap() {
+        let is_address = name.ends_with("_endpoint") || name.ends_with("_uri");
+        let is_secure = value.as_str().is_some_and(|url| url.starts_with(ISSUER));
+        assert!(!is_address || is_secure, "{name}: {value}");
+    }
+    for (name, value) in [
+        ("response_types_supported", "code"),
+        ("subject_types_supported", "public"),
+        ("scopes_supported", "openid"),
+        ("claims_supported", "sub"),
+    ] {
+        let all = document[name].as_array().unwrap();
+        assert!(all.contains(&json!(value)), "{name}");
+    }
+    let logout = endpoint("/cas/oidc/oidcLogout");
+    assert_eq!(document["end_session_endpoint"], logout);
+    for way in ["back", "front"] {
+        for what in ["supported", "session_supported"] {
+            assert_eq!(document[format!("{way}channel_logout_{what}")], true);
+        }
+    }
+    let keys = Browser::new().get(stage.router(0), "/cas/oidc/jwks").await;
+    let key = granted(&keys)["keys"][0].take();
+    let mut members: Vec<_> = key.as_object().unwrap().keys().collect();
+    members.sort();
+    assert_eq!(members, ["alg", "e", "kid", "kty", "n", "use"]);
 }
 
 #[tokio::test]

@@ -1,10 +1,13 @@
 //! What strangers and curious programs do not get.
 
 use axum::http::StatusCode;
+use tracing_subscriber::filter::LevelFilter;
 
 use super::application::{
-    AUTHORIZE, NOTES, PHONE, PKCE, Stage, VERIFIER, WIKI, granted, refused, request, text,
+    AUTHORIZE, NOTES, PHONE, PKCE, Stage, TOKEN, USERINFO, VERIFIER, WIKI, granted, refused,
+    request, text,
 };
+use crate::util::log::Log;
 use crate::util::{Answer, Browser};
 
 /// Asserts that this is a page of Castor which leads nowhere.
@@ -12,6 +15,7 @@ use crate::util::{Answer, Browser};
 fn leads_nowhere(answer: &Answer, what: &str) {
     assert!(answer.status.is_client_error(), "{what}: {answer:?}");
     assert_eq!(answer.header("location"), "", "{what}");
+    assert!(answer.refuses_frames(), "{what}");
     assert!(answer.header("content-type").starts_with("text/html"));
     for leading in ["<form", "<script", "http-equiv", "evil"] {
         assert!(!answer.body.contains(leading), "{what}: {answer:?}");
@@ -106,14 +110,21 @@ async fn one_kind_of_ticket_does_not_pass_for_another() {
         let answer = stage.redeem(0, NOTES, other, &[]).await;
         refused(&answer, 400, "invalid_grant");
     }
+    // Other tickets live in the same store as the sessions behind refresh tokens.
+    for other in [ticket.clone(), ticket.replacen("ST-", "PGT-", 1)] {
+        let answer = stage.renew(0, NOTES, &other, &[]).await;
+        refused(&answer, 400, "invalid_grant");
+    }
     let says = validate(portal, &ticket).await;
     assert!(says.contains("authenticationSuccess"), "{says}");
     assert_eq!(stage.userinfo(0, access).await.status, StatusCode::OK);
 }
 
 #[tokio::test]
-async fn the_audit_has_no_secrets() {
+async fn log_and_audit_have_no_secrets() {
     let stage = Stage::start(1).await;
+    let log = Log::default();
+    let _logging = log.begin(LevelFilter::TRACE);
     let code = stage.code(PHONE, &PKCE).await;
     let shown = [("code_verifier", VERIFIER)];
     let phone = granted(&stage.redeem(0, PHONE, &code, &shown).await);
@@ -143,9 +154,21 @@ async fn the_audit_has_no_secrets() {
         let names = ["access_token", "refresh_token", "id_token"];
         secrets.extend(names.map(|name| text(tokens, name).to_owned()));
     }
+    // Some have them in the address.
+    let [access, hint] = ["access_token", "id_token"].map(|name| text(&second, name));
+    granted(&stage.userinfo(0, access).await);
+    for path in [
+        format!("{USERINFO}?access_token={access}"),
+        format!("{TOKEN}?client_id=notes&client_secret={}", NOTES.secret),
+        request(NOTES, &[("id_token_hint", hint)]),
+        format!("/cas/oidc/oidcLogout?id_token_hint={hint}"),
+    ] {
+        Browser::new().get(stage.router(0), &path).await;
+    }
+    assert!(!log.answered().is_empty());
     let events = stage.cluster.audit(0);
     let all: Vec<String> = events.iter().map(ToString::to_string).collect();
-    let all = all.join("\n");
+    let all = all.join("\n") + &log.text();
     for told in [
         "tokens for phone",
         "tokens for notes",

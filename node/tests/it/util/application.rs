@@ -47,10 +47,15 @@ impl Application {
 
     /// The logout requests so far, decoded.
     pub(crate) fn requests(&self) -> Vec<String> {
+        self.posted("logoutRequest")
+    }
+
+    /// One field of each form so far.
+    pub(crate) fn posted(&self, field: &'static str) -> Vec<String> {
         let story = self.story.lock().unwrap();
         let decode = |body: &String| {
             let form = castor_web::form::Form::parse(body.as_bytes()).unwrap();
-            form.one("logoutRequest").unwrap().unwrap().to_owned()
+            form.one(field).unwrap().unwrap().to_owned()
         };
         story.bodies.iter().map(decode).collect()
     }

@@ -24,6 +24,12 @@ impl Answer {
         value.map_or("", |value| value.to_str().unwrap())
     }
 
+    /// Whether browsers refuse to show it within another page.
+    pub(crate) fn refuses_frames(&self) -> bool {
+        let policy = self.header("content-security-policy");
+        policy.contains("frame-ancestors 'none'")
+    }
+
     /// The ticket in `Location`.
     pub(crate) fn ticket(&self) -> Option<String> {
         let location = self.header("location");

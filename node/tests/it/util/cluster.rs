@@ -186,14 +186,17 @@ impl Cluster {
             let cost = options.cost.unwrap_or(CHEAP);
             password::hash(password, cost, &Rng::seeded(1)).unwrap()
         };
+        let usual = hash("Mellon");
         let users = format!(
-            "[[user]]\nname = \"casuser\"\npassword = \"{}\"\n\
+            "[[user]]\nname = \"casuser\"\npassword = \"{usual}\"\n\
              attributes = {{ mail = \"casuser@example.edu\", memberOf = [\"staff\", \"R&D\"], \
              ssn = \"secret\" }}\n\
+             [[user]]\nname = \"jdoe7\"\npassword = \"{usual}\"\n\
+             attributes = {{ mail = \"jdoe@example.edu\", cn = \"Jane Doe\", sn = \"Doe\", \
+             l = \"Bonn\", telephoneNumber = \"+49 228 0\" }}\n\
              [[user]]\nname = \"professor\"\npassword = \"{}\"\n\
              attributes = {{ memberOf = [\"faculty\"] }}\n\
              [[user]]\nname = \"former\"\npassword = \"{}\"\ndisabled = true\n",
-            hash("Mellon"),
             hash("Chair"),
             hash("Gone"),
         );

@@ -1,0 +1,56 @@
+//! Claims that an application asks for one by one, with the parameter `claims`. It gets only those that a scope of its definition
+//! would bring.
+
+use castor_oidc::authorization::RequestedClaims;
+use castor_proto::ticket::Principal;
+use serde::{Deserialize, Serialize};
+
+use super::token::OPENID;
+use crate::sign_in::request::RequestContext;
+use castor_services::RegisteredService;
+use castor_services::oidc::Told;
+
+/// Their names, as codes and tokens carry them.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct SingleClaims {
+    pub(super) id_token: Vec<String>,
+    pub(super) userinfo: Vec<String>,
+}
+
+impl SingleClaims {
+    /// Those of a request that have a value among what is `told`. Others would only make tokens longer.
+    pub(super) fn among(wanted: &RequestedClaims, told: &Told) -> Self {
+        let known = |names: &[String]| {
+            let names = names.iter().filter(|name| told.claims.contains_key(*name));
+            names.cloned().collect()
+        };
+        Self {
+            id_token: known(&wanted.id_token),
+            userinfo: known(&wanted.userinfo),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.id_token.is_empty() && self.userinfo.is_empty()
+    }
+}
+
+impl RequestContext<'_> {
+    /// What an application learns about a person with these scopes and single claims; `None` if it has no name for the person.
+    pub(super) fn told_with(
+        &self,
+        registered: &RegisteredService,
+        person: &Principal,
+        (scopes, single): (&[String], &[String]),
+    ) -> Option<Told> {
+        let names = self.names();
+        let mut told = registered.tell(person, scopes, &names)?;
+        if !single.is_empty() && scopes.iter().any(|scope| scope == OPENID) {
+            let all = [scopes, &registered.oidc.as_ref()?.scopes].concat();
+            let all = registered.tell(person, &all, &names)?.claims.into_iter();
+            let wanted = all.filter(|(name, _)| single.contains(name));
+            told.claims.extend(wanted);
+        }
+        Some(told)
+    }
+}
