@@ -2,8 +2,9 @@
 //!
 //! A later release may add fields. So nodes keep and pass on the text as it was made, and never write it anew.
 
+use std::borrow::Cow;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,8 @@ use crate::stamp::Stamp;
 pub const TEXT_MAX: usize = 1 << 20;
 /// Longest kind and key, in bytes.
 const NAME_MAX: usize = 200;
+/// From this length on, in bytes, a content is only in the text of its version, until somebody borrows it.
+const LONG: usize = 128 << 10;
 
 /// The name of a document: its kind, and a key within this kind.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -80,7 +83,10 @@ pub struct Version(Arc<Inner>);
 struct Inner {
     text: String,
     digest: [u8; 16],
+    /// Without a long content.
     fields: Fields,
+    /// The place for a content that is [`LONG`].
+    long: Option<OnceLock<String>>,
 }
 
 impl Version {
@@ -114,14 +120,16 @@ impl Version {
         if text.len() > TEXT_MAX {
             return Err(Invalid::TooLong);
         }
-        let fields: Fields =
+        let mut fields: Fields =
             serde_json::from_str(text).map_err(|error| Invalid::Syntax(error.to_string()))?;
         if !fields.id.is_bounded() {
             return Err(Invalid::Name);
         }
         let mut digest = [0; 16];
         digest.copy_from_slice(&blake3::hash(text.as_bytes()).as_bytes()[..16]);
+        let long = fields.content.take_if(|content| content.len() >= LONG);
         Ok(Self(Arc::new(Inner {
+            long: long.map(|_| OnceLock::new()),
             text: text.to_owned(),
             digest,
             fields,
@@ -160,7 +168,29 @@ impl Version {
 
     /// What the document says; `None` if this version deletes it.
     pub fn content(&self) -> Option<&str> {
-        self.0.fields.content.as_deref()
+        match &self.0.long {
+            Some(long) => Some(long.get_or_init(|| self.content_of_text())),
+            None => self.0.fields.content.as_deref(),
+        }
+    }
+
+    /// The same for somebody who reads it once: a long content does not stay in memory a second time.
+    pub fn content_once(&self) -> Option<Cow<'_, str>> {
+        match &self.0.long {
+            Some(long) if long.get().is_none() => Some(self.content_of_text().into()),
+            _ => self.content().map(Cow::Borrowed),
+        }
+    }
+
+    /// Whether this version deletes the document.
+    pub fn is_deletion(&self) -> bool {
+        self.0.long.is_none() && self.0.fields.content.is_none()
+    }
+
+    fn content_of_text(&self) -> String {
+        // Cannot fail: the text was parsed before.
+        let fields = serde_json::from_str::<Fields>(self.text()).ok();
+        fields.and_then(|fields| fields.content).unwrap_or_default()
     }
 
     /// The place among the versions of a document. Two versions have the same stamp only when a machine was cloned; then
@@ -182,5 +212,21 @@ impl Eq for Version {}
 impl fmt::Debug for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Version({}, {})", self.id(), self.stamp())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_content_is_in_memory_once_until_somebody_borrows_it() {
+        let content = "\"ü".repeat(LONG);
+        let version = crate::versions::tests::version(1, 1, 1, Some(&content));
+        assert!(!version.is_deletion());
+        assert!(version.content_once().unwrap() == content);
+        assert!(version.0.fields.content.is_none());
+        assert!(version.0.long.as_ref().unwrap().get().is_none());
+        assert!(version.content() == Some(&*content));
     }
 }

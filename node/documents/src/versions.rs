@@ -101,7 +101,7 @@ impl Versions {
     /// The documents of a kind that are not deleted, by key.
     pub fn of_kind<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a Version> {
         let all = self.all_of_kind(kind);
-        all.filter(|version| version.content().is_some())
+        all.filter(|version| !version.is_deletion())
     }
 
     /// The same with those that are deleted.
@@ -118,7 +118,7 @@ impl Versions {
         let mut lost = earlier.iter().rev();
         lost.find(|other| {
             let is_between = latest.based_on().is_none_or(|base| other.stamp() > base);
-            is_between && other.content() != latest.content()
+            is_between && other.content_once() != latest.content_once()
         })
     }
 

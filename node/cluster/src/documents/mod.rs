@@ -480,7 +480,8 @@ impl Documents {
         let mut wanted = Vec::new();
         for change in changes {
             let latest = versions.latest(&change.id);
-            let present = latest.and_then(Version::content);
+            let present = latest.and_then(Version::content_once);
+            let present = present.as_deref();
             // The same form sent twice changes nothing.
             let is_same = match (present, &change.content) {
                 (None, None) => true,
