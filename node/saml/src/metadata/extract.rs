@@ -41,8 +41,7 @@ pub fn extract(
     trust: &Trust<'_>,
     mut take: impl FnMut(&str),
 ) -> Result<Extract, Error> {
-    let head = pass(text, trust, |mut piece| {
-        piece.root.remove(&is_unneeded);
+    let head = pass(text, trust, |piece| {
         take(&piece.canonical(&[], None, false));
         Ok(())
     })?;
@@ -53,7 +52,8 @@ pub fn extract(
     })
 }
 
-fn is_unneeded(element: &Element) -> bool {
+/// Whether no service provider is read from an element.
+pub(super) fn is_unneeded(element: &Element) -> bool {
     is_no_service(element)
         || UNNEEDED.iter().any(|name| element.is(METADATA, name))
         || element.is(SIGNATURE, "Signature")

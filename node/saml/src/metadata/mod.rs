@@ -25,7 +25,7 @@ pub use error::Error;
 pub use extract::{Extract, extract};
 pub use identity_provider::{Contact, IdentityProvider, Logo, Organization, scopes};
 pub use service_provider::{RequestedAttribute, ServiceProvider};
-pub use source::{LENGTH_MAX, Metadata, Stamp, Trust, read};
+pub use source::{LENGTH_MAX, Metadata, Stamp, Trust, read, read_as};
 pub use validity::Validity;
 
 use std::collections::BTreeMap;

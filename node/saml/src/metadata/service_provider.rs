@@ -8,7 +8,7 @@ use super::{Error, Logo, METADATA, Texts, Trust, UI, Validity, XML, ui};
 use crate::encryption::Recipient;
 use crate::keys::{Certificate, KeyKind};
 use crate::namespace::{ASSERTION, PROTOCOL, SIGNATURE};
-use crate::xml::{Element, Namespace, truth};
+use crate::xml::{self, Element, Limits, Namespace, truth};
 
 const ATTRIBUTES: Namespace =
     Namespace::new("mdattr", "urn:oasis:names:tc:SAML:metadata:attribute");
@@ -87,11 +87,26 @@ impl ServiceProvider {
         }
     }
 
+    /// Reads the canonical text of an element that [`read_as`](super::read_as) has accepted, with the `validity` and the
+    /// `registrar` that the service had there: the groups around it have a say in them. Checks no signature and no time.
+    ///
+    /// # Errors
+    ///
+    /// It is another text.
+    pub fn read_again(
+        text: &[u8],
+        validity: Validity,
+        registrar: Option<String>,
+    ) -> Result<Self, Error> {
+        let entity = xml::read(text, &Limits::METADATA)?;
+        Self::read(&entity, &Around::new(validity, registrar), None)
+    }
+
     /// Reads an `EntityDescriptor`. `around` is what the groups say that it is in.
     pub(super) fn read(
         entity: &Element,
         around: &Around,
-        trust: &Trust<'_>,
+        trust: Option<&Trust<'_>>,
     ) -> Result<Self, Error> {
         let role = entity.children(METADATA, "SPSSODescriptor").find(|role| {
             let protocols = role.attribute("protocolSupportEnumeration");
@@ -103,7 +118,7 @@ impl ServiceProvider {
         });
         let role = role.ok_or(Error::Role)?;
         let validity = Validity::read(role, Validity::read(entity, around.validity.clone()?)?)?;
-        if trust.is_over(validity.until) {
+        if trust.is_some_and(|trust| trust.is_over(validity.until)) {
             return Err(Error::Expired);
         }
         let mut parts = Parts::default();

@@ -6,6 +6,7 @@ use std::iter::once;
 use aws_lc_rs::digest::{SHA256, digest};
 use jiff::{SignedDuration, Timestamp};
 
+use super::extract::is_unneeded;
 use super::pieces::{LENGTH, Piece, Pieces};
 use super::signed::Signed;
 use super::validity::{Validity, moment};
@@ -53,12 +54,12 @@ pub struct Stamp {
 
 /// What [`read`] found.
 #[derive(Clone, Debug)]
-pub struct Metadata {
+pub struct Metadata<T = ServiceProvider> {
     pub stamp: Stamp,
     /// After this time the publisher wants to be asked again.
     pub cache_duration: Option<SignedDuration>,
     /// The wanted entities by their id, or why one cannot be used. The others do not suffer from it.
-    pub entities: BTreeMap<String, Result<ServiceProvider, Error>>,
+    pub entities: BTreeMap<String, Result<T, Error>>,
 }
 
 /// Reads metadata, and keeps the entities whose id is `wanted`. In a group, an entity without the role of a service does
@@ -77,18 +78,30 @@ pub fn read(
     trust: &Trust<'_>,
     wanted: impl Fn(&str) -> bool,
 ) -> Result<Metadata, Error> {
+    read_as(text, trust, wanted, |service, _| service)
+}
+
+/// The same for a caller who keeps services in another form. `keep` gets each with the element that it was read from,
+/// for [`ServiceProvider::read_again`].
+///
+/// # Errors
+///
+/// As for [`read`].
+pub fn read_as<T>(
+    text: &[u8],
+    trust: &Trust<'_>,
+    wanted: impl Fn(&str) -> bool,
+    keep: impl FnMut(ServiceProvider, &Element) -> T,
+) -> Result<Metadata<T>, Error> {
     let mut found = Found {
         trust,
         wanted,
+        keep,
         last: String::new(),
         registrars: BTreeMap::new(),
         entities: BTreeMap::new(),
     };
-    let top = Around {
-        validity: Ok(Validity::default()),
-        registrar: None,
-        depth: 0,
-    };
+    let top = Around::new(Validity::default(), None);
     let head = pass(text, trust, |piece| {
         found.collect(&piece.root, &top, piece.continued)
     })?;
@@ -107,7 +120,7 @@ pub(super) struct Head {
     pub(super) signer: Option<Certificate>,
 }
 
-/// Checks a text and gives its pieces to `take`. What it takes counts only if the whole succeeds: the signature covers
+/// Checks a text and gives its pieces to `take`, without what [`is_unneeded`]. What it takes counts only if the whole succeeds: the signature covers
 /// all pieces.
 pub(super) fn pass(
     text: &[u8],
@@ -129,10 +142,11 @@ pub(super) fn pass(
     let stamp = Stamp::new(text, &first.root, validity)?;
     trust.check(&stamp)?;
     for piece in once(Ok(first)).chain(pieces) {
-        let piece = piece?;
+        let mut piece = piece?;
         if let Some(signed) = &mut signed {
             signed.add(&piece)?;
         }
+        piece.root.remove(&is_unneeded);
         take(piece)?;
     }
     let signer = signed.map(Signed::finish).transpose()?;
@@ -175,18 +189,29 @@ pub(super) struct Around {
     depth: usize,
 }
 
+impl Around {
+    pub(super) fn new(validity: Validity, registrar: Option<String>) -> Self {
+        Self {
+            validity: Ok(validity),
+            registrar,
+            depth: 0,
+        }
+    }
+}
+
 /// The entities that were found so far.
-struct Found<'a, W> {
+struct Found<'a, W, K, T> {
     trust: &'a Trust<'a>,
     wanted: W,
+    keep: K,
     /// The id of the last entity.
     last: String,
     /// The registrar of the last group at each depth: a piece repeats only the tags of the groups that it continues.
     registrars: BTreeMap<usize, Option<String>>,
-    entities: BTreeMap<String, Result<ServiceProvider, Error>>,
+    entities: BTreeMap<String, Result<T, Error>>,
 }
 
-impl<W: Fn(&str) -> bool> Found<'_, W> {
+impl<W: Fn(&str) -> bool, K: FnMut(ServiceProvider, &Element) -> T, T> Found<'_, W, K, T> {
     /// Takes the wanted entities of an element that [`is_part`]. A mistake in a group costs only what is in it.
     /// `continued` is as in [`Piece`], from this element on.
     fn collect(
@@ -209,7 +234,7 @@ impl<W: Fn(&str) -> bool> Found<'_, W> {
             };
             let mut continued = continued.saturating_sub(1);
             for child in element.elements() {
-                if is_part(child) && !is_no_service(child) {
+                if is_part(child) {
                     self.collect(child, &inside, continued)?;
                 }
                 continued = 0;
@@ -229,7 +254,10 @@ impl<W: Fn(&str) -> bool> Found<'_, W> {
             self.entities
                 .entry(id.clone())
                 .and_modify(|entity| *entity = Err(Error::Repeated))
-                .or_insert_with(|| ServiceProvider::read(element, around, self.trust));
+                .or_insert_with(|| {
+                    let service = ServiceProvider::read(element, around, Some(self.trust))?;
+                    Ok((self.keep)(service, element))
+                });
         }
         self.last = id;
         Ok(())
