@@ -150,6 +150,10 @@ bench: ## micro-benchmarks: wire, engine, memory, rendering, finding definitions
 bench-redis: ## acknowledged sessions and filling an empty node, beside Redis with two replicas in the same run
 	@CARGO="$(CARGO)" .ci/bench-redis
 
+.PHONY: bench-federation
+bench-federation: ## time and memory that the metadata of a federation with 12,000 entities takes
+	$(CARGO) test --release -p castor-metadata --lib a_large_federation -- --ignored --nocapture
+
 .PHONY: bench-cluster
 bench-cluster: ## three nodes behind nginx against the ceiling of the same nginx, logins, and one node alone; 3 minutes
 	@.ci/install-tools demo

@@ -183,6 +183,15 @@ groups:
           summary: A Castor node leaves out something that has a mistake.
           description: "{{ $labels.instance }} works without a user, an application, a setting or a directory."
           runbook_url: docs/operating/monitoring.md#castordegraded
+      - alert: CastorSamlMetadataNotRenewed
+        expr: castor_saml_metadata_failing_sources > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Castor gets no new SAML metadata from a server.
+          description: "{{ $labels.instance }} cannot fetch the metadata of a federation or an application, or has to refuse it."
+          runbook_url: docs/operating/monitoring.md#castorsamlmetadatanotrenewed
       - alert: CastorReloadRefused
         expr: castor_config_reload_success == 0
         for: 5m

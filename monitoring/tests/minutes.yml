@@ -207,6 +207,17 @@ tests:
           - {labels: '{alertname="CastorDegraded",severity="warning"}', value: 1}
           - {labels: '{alertname="CastorReloadRefused",severity="warning"}', value: 1}
 
+  - name: a federation has a hiccup, and later publishes an older file
+    interval: 1m
+    input_series:
+      - {series: 'up{job="castor",instance="a"}', values: '1+0x70'}
+      - {series: 'castor_ready{job="castor",instance="a"}', values: '1+0x70'}
+      - {series: 'castor_saml_metadata_failing_sources{job="castor",instance="a"}', values: '1+0x9 0+0x9 1+0x39 0+0x10'}
+    promql_expr_test:
+      - {eval_time: 49m, expr: *firing, exp_samples: []}
+      - {eval_time: 51m, expr: *firing, exp_samples: [{labels: '{alertname="CastorSamlMetadataNotRenewed",severity="warning"}', value: 1}]}
+      - {eval_time: 62m, expr: *firing, exp_samples: []}
+
   - name: an upgrade stops half way
     interval: 1m
     input_series:

@@ -37,6 +37,7 @@ pub struct Node {
     pub cluster: Cluster,
     pub documents: Documents,
     pub keeper: Keeper,
+    pub questions: Questions,
 }
 
 impl Site {
@@ -103,6 +104,7 @@ impl Site {
             cluster,
             documents,
             keeper,
+            questions,
         }
     }
 }

@@ -27,7 +27,7 @@ section! {
         /// Longest time to resolve the host name, and again to connect, TLS included.
         connect_timeout: Period = "3s" in "100ms"..="1m", Shared;
         /// Longest time for one request, including the time that it waits for its turn. The metadata of a
-        /// federation may take five minutes, as long as some of it comes within this time.
+        /// federation may take two hours, as long as each minute brings 64 KiB of it.
         timeout: Period = "5s" in "500ms"..="2m", Shared;
         /// Largest number of requests at the same time. Further ones wait for their turn.
         max_concurrent: usize = "64" in "1"..="1000", Shared;

@@ -26,8 +26,8 @@ use castor_cluster::documents::{Change, SAML_METADATA, Seen};
 pub(crate) const WHOLE_MAX: usize = 32 << 20;
 /// Longest part, in bytes before base64; the rest of a document is for the other fields.
 const PART_MAX: usize = TEXT_MAX / 4 * 3 - 4096;
-/// Of zlib: metadata of a federation shrinks to a tenth.
-const LEVEL: u8 = 6;
+/// Of zlib. Higher levels take twice the time, and gain little: most of what remains are keys.
+const LEVEL: u8 = 3;
 /// The shortest `cacheDuration` that counts, in seconds.
 const CACHE_MIN_S: u64 = 300;
 
@@ -48,6 +48,17 @@ pub(crate) struct Copy {
     parts: usize,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) extract: Option<Extracted>,
+    #[serde(flatten)]
+    pub(crate) validators: Validators,
+}
+
+/// The headers by which a server tells whether it still has the same text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Validators {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) etag: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_modified: Option<String>,
 }
 
 /// What the cluster knows of a text of which it keeps only an extract.
@@ -157,6 +168,7 @@ impl Copy {
     pub(crate) fn pack(
         (feed, url): (String, &str),
         kept: Kept,
+        validators: Validators,
         now: Timestamp,
     ) -> (Self, Contents) {
         let parts: Vec<&[u8]> = kept.packed.data.chunks(PART_MAX).collect();
@@ -172,6 +184,7 @@ impl Copy {
             digest: kept.packed.digest,
             parts: parts.len(),
             extract: kept.extract,
+            validators,
         };
         let data = parts.iter().map(|data| Part {
             digest: copy.digest.clone(),
@@ -182,6 +195,16 @@ impl Copy {
         // Nodes get the documents in this order, so the text is there when the copy counts.
         contents.push((copy.key(), serde_json::to_string(&copy).unwrap_or_default()));
         (copy, contents)
+    }
+
+    /// The change that says that the publisher still has this text.
+    pub(crate) fn confirm(mut self, now: Timestamp) -> Change {
+        self.fetched_s = now.as_second();
+        Change {
+            id: Id::new(SAML_METADATA, self.key()),
+            content: Some(serde_json::to_string(&self).unwrap_or_default()),
+            seen: Seen::Any,
+        }
     }
 
     /// The document of what a URL has.
@@ -235,8 +258,13 @@ impl Copy {
         copies.filter_map(Self::read).collect()
     }
 
-    /// The text as it was published; `None` while a part of it is missing, or still that of another text.
-    pub(crate) fn text(&self, versions: &SharedVersions) -> Option<Vec<u8>> {
+    /// Whether fetching it is much work for the publisher.
+    pub(crate) fn is_long(&self) -> bool {
+        self.parts > 1 || self.extract.is_some()
+    }
+
+    /// The compressed text; `None` while a part of it is missing, or still that of another text.
+    pub(crate) fn packed(&self, versions: &SharedVersions) -> Option<Vec<u8>> {
         let stored = versions.read();
         let part = |part| {
             let id = Id::new(SAML_METADATA, self.key_of(part));
@@ -246,12 +274,18 @@ impl Copy {
         drop(stored);
         let mut packed = Vec::new();
         for version in versions? {
-            let part: Part = serde_json::from_str(version.content()?).ok()?;
+            let part: Part = serde_json::from_str(&version.content_once()?).ok()?;
             if part.digest != self.digest {
                 return None;
             }
             packed.extend(STANDARD.decode(part.data).ok()?);
         }
+        Some(packed)
+    }
+
+    /// The text, if it is all there.
+    pub(crate) fn text(&self, versions: &SharedVersions) -> Option<Vec<u8>> {
+        let packed = self.packed(versions)?;
         let text = match &self.extract {
             None => decompress_to_vec_with_limit(&packed, WHOLE_MAX).ok()?,
             // The other way takes up to three times the memory.
@@ -323,7 +357,12 @@ mod tests {
 
     fn pack(text: &[u8], at_s: i64) -> (Copy, Contents) {
         let now = Timestamp::from_second(at_s).unwrap();
-        Copy::pack(("feed".to_owned(), URL), kept(text), now)
+        Copy::pack(
+            ("feed".to_owned(), URL),
+            kept(text),
+            Validators::default(),
+            now,
+        )
     }
 
     fn kept(text: &[u8]) -> Kept {
@@ -386,6 +425,13 @@ mod tests {
         let removal = replace(&store, &copy, Contents::new());
         write(&mut store, removal);
         assert_eq!(store.versions().read().of_kind(SAML_METADATA).count(), 0);
+    }
+
+    #[test]
+    fn a_copy_of_an_earlier_release_is_read_and_written_as_it_was() {
+        let text = r#"{"feed":"f","url":"u","fetched_s":7,"cache_s":null,"until_s":9,"digest":"d","parts":1}"#;
+        let copy: Copy = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&copy).unwrap(), text);
     }
 
     #[test]

@@ -1,25 +1,29 @@
 //! One source of metadata, under the conditions of a definition.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use castor_config::words::hexadecimal;
 use castor_documents::{SharedVersions, Versions};
 use castor_saml::keys::Certificate;
-use castor_saml::metadata::{
-    Error, Metadata, ServiceProvider, Stamp, Trust, Validity, extract, read,
-};
+use castor_saml::metadata::{Error, Metadata, Stamp, Trust, Validity, extract, read, read_as};
 use castor_saml::signature;
-use castor_saml::xml::decoded;
+use castor_saml::xml::{Element, decoded};
 use jiff::{SignedDuration, Timestamp};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::setpriority_process;
 
-use super::Unknown;
 use super::copy::{Copy, Extracted, Kept, Packed, Packing, WHOLE_MAX};
+use super::entity::{Compressing, Entities, Entity};
+use super::state::State;
+use castor_services::Registry;
 use castor_services::saml::{MetadataSignature, MetadataSource, SamlTerms};
-use castor_services::{RegisteredService, Registry};
+
+/// Stands in the URL of a server that is asked by the digest of an entity id.
+const BY_DIGEST: &str = "{sha1}{0}";
 
 /// A source, and what makes its metadata acceptable. Definitions that agree in both share what was read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -55,6 +59,11 @@ impl Feed {
     pub(crate) fn url_of(&self, entity_id: &str) -> Option<String> {
         match &self.source {
             MetadataSource::Url(url) => Some(url.clone()),
+            MetadataSource::Query(template) if template.contains(BY_DIGEST) => {
+                let id = digest(&SHA1_FOR_LEGACY_USE_ONLY, entity_id.as_bytes());
+                let id = format!("%7Bsha1%7D{}", hexadecimal(id.as_ref()));
+                Some(template.replace(BY_DIGEST, &id))
+            }
             MetadataSource::Query(template) => {
                 let id = utf8_percent_encode(entity_id, NON_ALPHANUMERIC).to_string();
                 Some(template.replace("{0}", &id))
@@ -71,6 +80,19 @@ impl Feed {
             MetadataSource::Path(_) | MetadataSource::Uploaded(_)
         );
         is_here && !has_conditions
+    }
+
+    /// One of its entities, or why nobody can sign in there.
+    pub(crate) fn usable<'a>(
+        &self,
+        entity: &'a Result<Entity, Error>,
+        now: Timestamp,
+    ) -> Result<&'a Entity, Error> {
+        let entity = entity.as_ref().map_err(Clone::clone)?;
+        match entity.until() {
+            Some(until) if until <= now && !self.is_by_hand() => Err(Error::Expired),
+            _ => Ok(entity),
+        }
     }
 
     /// Whether it is a server that is asked for single applications.
@@ -114,12 +136,23 @@ impl Feed {
         now: Timestamp,
         wanted: impl Fn(&str) -> bool + Send,
     ) -> Result<Entities, String> {
-        let read = || self.read((text, extract), None, now, wanted);
-        let metadata = after_requests(text.len(), read)?;
-        let entities = metadata.entities.into_iter();
-        Ok(entities
-            .map(|(id, provider)| (id, provider.map(Arc::new)))
-            .collect())
+        let signers = self.signers_beside(extract)?;
+        let trust = self.trust(signers.as_deref(), None, now);
+        let entities = after_requests(text.len(), || {
+            if text.len() < LONG {
+                let keep = |service, _: &Element| Entity::Plain(Arc::new(service));
+                return Ok(read_as(text, &trust, wanted, keep)?.entities);
+            }
+            let mut blocks = Compressing::default();
+            let read = read_as(text, &trust, wanted, |one, element| {
+                blocks.add(one, element)
+            })?;
+            let blocks = blocks.finish();
+            let entity = |number| Entity::Compressed(Arc::clone(&blocks), number);
+            let entities = read.entities.into_iter();
+            Ok(entities.map(|(id, one)| (id, one.map(entity))).collect())
+        });
+        entities.map_err(|error: Error| error.to_string())
     }
 
     /// Reads the metadata of a definition. Its text is a part of the feed, so it is read once.
@@ -151,17 +184,18 @@ impl Feed {
             return (!copy.has_ended(now)).then(|| copy.stamp(extract));
         }
         let text = copy.text(versions)?;
-        let read = self.read((&text, None), None, now, |_| false);
+        let read = self.read(&text, None, now, |_| false);
         Some(read.ok()?.stamp)
     }
 
-    /// Whether metadata from this URL is good, and not older than the `last`. Returns what to keep of it.
+    /// Whether metadata from this URL is good, and not older than the `last`. Returns what to keep of it, or
+    /// nothing if it is an answer without the service that was asked for.
     pub(crate) fn check(
         &self,
         (url, text): (&str, &[u8]),
         last: Option<&Stamp>,
         now: Timestamp,
-    ) -> Result<Kept, String> {
+    ) -> Result<Option<Kept>, String> {
         if text.len() > WHOLE_MAX {
             let signers = self.signers()?;
             let trust = self.trust(signers.as_deref(), last, now);
@@ -169,7 +203,7 @@ impl Feed {
             let extract = extract(text, &trust, |part| packing.add(part.as_bytes()));
             let extract = extract.map_err(|error| error.to_string())?;
             let packed = packing.finish();
-            return Ok(Kept {
+            return Ok(Some(Kept {
                 validity: extract.validity,
                 extract: Some(Extracted {
                     signer: extract.signer.map(|signer| signer.fingerprint()),
@@ -177,26 +211,28 @@ impl Feed {
                     length: packed.length,
                 }),
                 packed,
-            });
+            }));
         }
         let is_asked_for = |id: &str| self.is_asked() && self.url_of(id).as_deref() == Some(url);
-        let metadata = self.read((text, None), last, now, is_asked_for)?;
-        if self.is_asked() && metadata.entities.is_empty() {
-            return Err("the answer is not about the application that was asked for".to_owned());
+        let metadata = self.read(text, last, now, is_asked_for)?;
+        // Anybody can send the name of an identity provider.
+        let is_service = |one: &Result<_, _>| !matches!(one, Err(Error::Role));
+        if self.is_asked() && !metadata.entities.values().any(is_service) {
+            return Ok(None);
         }
         let validity = Validity {
             until: metadata.stamp.valid_until,
             cache: metadata.cache_duration,
         };
-        Ok(Kept {
+        Ok(Some(Kept {
             packed: Packed::new(text),
             validity,
             extract: None,
-        })
+        }))
     }
 
     /// The certificates of those who may sign, if somebody must.
-    fn signers(&self) -> Result<Option<Vec<Certificate>>, String> {
+    pub(crate) fn signers(&self) -> Result<Option<Vec<Certificate>>, String> {
         let certificates = self.signature.as_ref().map(|signature| {
             let path = &signature.certificate;
             let says = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
@@ -241,12 +277,12 @@ impl Feed {
 
     fn read(
         &self,
-        (text, extract): (&[u8], Option<&Extracted>),
+        text: &[u8],
         last: Option<&Stamp>,
         now: Timestamp,
         wanted: impl Fn(&str) -> bool,
     ) -> Result<Metadata, String> {
-        let signers = self.signers_beside(extract)?;
+        let signers = self.signers()?;
         let trust = self.trust(signers.as_deref(), last, now);
         read(text, &trust, wanted).map_err(|error| error.to_string())
     }
@@ -254,8 +290,8 @@ impl Feed {
 
 /// Nice value while a long text is read.
 const NICE: i32 = 10;
-/// From this length on, in bytes, metadata waits for requests.
-const LONG: usize = 1 << 20;
+/// From this length on, in bytes, metadata waits for requests, and its services are kept compressed.
+pub(crate) const LONG: usize = 1 << 20;
 
 /// Works on a text of this length. If it is long, requests get the processor first.
 pub(crate) fn after_requests<T: Send>(length: usize, work: impl FnOnce() -> T + Send) -> T {
@@ -272,109 +308,4 @@ pub(crate) fn after_requests<T: Send>(length: usize, work: impl FnOnce() -> T + 
         });
         working.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
-}
-
-/// Service providers by their entity id, or why one cannot be used.
-pub(crate) type Entities = BTreeMap<String, Result<Arc<ServiceProvider>, Error>>;
-
-/// What decides which texts are accepted, and which of their entities are kept.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Conditions {
-    /// `None` if nobody has to sign, or while the certificates cannot be read.
-    signers: Option<Vec<Certificate>>,
-    /// What the definitions cover, and how they say it.
-    covered: Vec<[serde_json::Value; 2]>,
-}
-
-impl Conditions {
-    pub(crate) fn of(feed: &Feed, services: &[Arc<RegisteredService>]) -> Self {
-        let covered = services.iter().map(|service| {
-            ["serviceId", "matchingStrategy"].map(|field| service.document[field].clone())
-        });
-        Self {
-            signers: feed.signers().ok().flatten(),
-            covered: covered.collect(),
-        }
-    }
-}
-
-/// What was read of one copy.
-#[derive(Clone, Debug)]
-pub(crate) struct Read {
-    pub(crate) copy: Copy,
-    pub(crate) entities: Arc<Entities>,
-    /// Whether these are the entities of this very copy.
-    pub(crate) is_current: bool,
-}
-
-/// What is known of a feed.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct State {
-    /// The last copy that could be used.
-    pub(crate) entities: Arc<Entities>,
-    /// Why the latest copy could not be used.
-    pub(crate) problem: Option<String>,
-    /// Tells whether a file has changed.
-    pub(crate) mark: String,
-    /// Whether each application has a text of its own, so that a problem with one says nothing about another.
-    pub(crate) is_asked: bool,
-    /// What was fetched, by URL.
-    pub(crate) copies: BTreeMap<String, Read>,
-    /// When a file or a definition was read last.
-    pub(crate) since: Option<Timestamp>,
-    pub(crate) conditions: Conditions,
-    /// The definitions that take entities from it.
-    pub(crate) definitions: Vec<i64>,
-}
-
-impl State {
-    /// What of this still counts: nothing if a key was removed, which may have signed it. If anything else has changed, all
-    /// texts are read again.
-    pub(crate) fn under(&self, conditions: &Conditions) -> Option<Self> {
-        if let (Some(old), Some(new)) = (&self.conditions.signers, &conditions.signers)
-            && old.iter().any(|signer| !new.contains(signer))
-        {
-            return None;
-        }
-        let mut state = self.clone();
-        if self.conditions != *conditions {
-            // No file has this mark.
-            state.mark = "read again".to_owned();
-            for read in state.copies.values_mut() {
-                read.is_current = false;
-            }
-        }
-        Some(state)
-    }
-
-    /// Remembers under which conditions it was read.
-    pub(crate) fn read_under(mut self, conditions: Conditions, before: Option<&Self>) -> Self {
-        let former = before.and_then(|before| before.conditions.signers.clone());
-        self.conditions = Conditions {
-            signers: conditions.signers.or(former),
-            ..conditions
-        };
-        self
-    }
-
-    /// A service provider; `None` if the feed, whose state this is, does not have it.
-    pub(crate) fn find(
-        &self,
-        feed: &Feed,
-        entity_id: &str,
-        now: Timestamp,
-    ) -> Result<Option<Arc<ServiceProvider>>, Unknown> {
-        match (self.entities.get(entity_id), &self.problem) {
-            // The part that cannot be read may have it.
-            (None, Some(problem)) if !self.is_asked => Err(Unknown::Metadata(problem.clone())),
-            (None, _) => Ok(None),
-            (Some(Err(error)), _) => Err(Unknown::Metadata(error.to_string())),
-            (Some(Ok(provider)), _) => match provider.validity.until {
-                Some(until) if until <= now && !feed.is_by_hand() => {
-                    Err(Unknown::Metadata(Error::Expired.to_string()))
-                }
-                _ => Ok(Some(Arc::clone(provider))),
-            },
-        }
-    }
 }

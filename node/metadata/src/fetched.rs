@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 
-use super::feed::{Entities, Feed, Read, State};
+use super::feed::Feed;
+use super::state::{Read, State};
 use castor_cluster::documents::Documents;
 
 /// Reads the copies of a feed that have changed.
@@ -24,6 +25,7 @@ pub(crate) fn refresh(
     if state.is_asked {
         // The server is asked again when somebody comes from there.
         copies.retain(|copy| !copy.has_ended(now));
+        state.problem = feed.signers().err();
     }
     // Nobody asks a server for single applications before one of them comes.
     if copies.is_empty() && !state.is_asked {
@@ -45,7 +47,10 @@ pub(crate) fn refresh(
         });
         let is_current = read.is_ok();
         let entities = read.unwrap_or_else(|says| {
-            state.problem = Some(format!("{}: {says}", copy.url));
+            // An answer that counts no more, because its key was replaced, is fetched again when somebody needs it.
+            if !state.is_asked {
+                state.problem = Some(format!("{}: {says}", copy.url));
+            }
             // What could be read before goes on.
             before.map_or_else(Arc::default, |before| Arc::clone(&before.entities))
         });
@@ -56,10 +61,16 @@ pub(crate) fn refresh(
         };
         state.copies.insert(read.copy.url.clone(), read);
     }
-    let entities = state.copies.values().flat_map(|read| read.entities.iter());
-    let entities: Entities = entities
-        .map(|(id, one)| (id.clone(), one.clone()))
-        .collect();
-    state.entities = Arc::new(entities);
+    state.entities = match state.copies.values().next() {
+        Some(only) if state.copies.len() == 1 => Arc::clone(&only.entities),
+        _ => {
+            let entities = state.copies.values().flat_map(|read| read.entities.iter());
+            Arc::new(
+                entities
+                    .map(|(id, one)| (id.clone(), one.clone()))
+                    .collect(),
+            )
+        }
+    };
     state
 }

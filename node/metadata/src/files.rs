@@ -7,13 +7,16 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use castor_saml::metadata::{Error, LENGTH_MAX};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
-use super::feed::{Feed, State};
+use super::feed::{Feed, LONG};
+use super::state::State;
 use castor_config::files::read_up_to;
 
 /// Most files of a folder.
 const FILES_MAX: usize = 10_000;
+/// How long a long file with a problem is left alone if it does not change: reading it takes seconds.
+const RETRY: SignedDuration = SignedDuration::from_mins(5);
 
 /// Reads a path again if something there has changed.
 pub(crate) fn refresh(
@@ -27,7 +30,7 @@ pub(crate) fn refresh(
     let mark = files.as_ref().map(|files| mark_of(files));
     if let (Some(known), Ok(mark)) = (known, &mark)
         && known.mark == *mark
-        && known.problem.is_none()
+        && (known.problem.is_none() || known.retry.is_some_and(|retry| now < retry))
     {
         return known.clone();
     }
@@ -43,6 +46,9 @@ pub(crate) fn refresh(
     for file in files {
         // The reader says what to do about a longer file.
         let text = read_up_to(&file, LENGTH_MAX as u64).map_err(|error| error.to_string());
+        if text.as_ref().is_ok_and(|text| text.len() >= LONG) {
+            state.retry = now.checked_add(RETRY).ok();
+        }
         let read = text.and_then(|text| feed.accept(&text, None, now, &wanted));
         match read {
             Ok(found) => {

@@ -6,10 +6,13 @@
 
 mod attempts;
 mod copy;
+mod entity;
 mod feed;
 mod fetched;
 mod files;
 mod network;
+mod report;
+mod state;
 mod twins;
 
 use std::collections::HashMap;
@@ -17,20 +20,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use castor_saml::metadata::{Error, ServiceProvider};
+use castor_saml::metadata::ServiceProvider;
 use jiff::Timestamp;
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
-use castor_api::saml::Application as Shown;
 use castor_cluster::documents::Documents;
 use castor_services::saml::{MetadataSource, SamlTerms};
-use castor_services::{RegisteredService, Registry, uploaded};
+use castor_services::twins::Single;
+use castor_services::{RegisteredService, Registry};
 
 use attempts::Attempts;
+use copy::Copy;
 use feed::Feed;
-use feed::{Conditions, State};
 pub use network::Network;
+use state::{Conditions, State};
 use twins::Twins;
 
 /// An application that speaks SAML.
@@ -42,22 +47,55 @@ pub struct Application {
     /// Whether the signature of this metadata was checked with a certificate that the definition names. Otherwise the
     /// application itself may have written what it says, such as its categories and its registrar.
     pub is_verified: bool,
+    /// When its server gave this metadata last; `None` for that of a file or a definition.
+    pub fetched: Option<Timestamp>,
 }
 
 /// The metadata that this node knows; cheap to clone.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Providers(Arc<Inner>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Inner {
-    known: ArcSwap<HashMap<Feed, State>>,
+    known: ArcSwap<HashMap<Feed, Arc<State>>>,
     twins: ArcSwap<Twins>,
     network: Option<Network>,
     attempts: Attempts,
+    /// Limits the URLs that are followed at the same time.
+    downloads: Semaphore,
+    asked: Reading,
+    followed: Reading,
+}
+
+/// Feeds that are read together. The answer about one application must not wait until a federation is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    /// Servers that are asked for single applications.
+    Asked,
+    /// All others.
+    Followed,
+}
+
+impl Lane {
+    const ALL: [Self; 2] = [Self::Asked, Self::Followed];
+
+    fn has(self, feed: &Feed) -> bool {
+        feed.is_asked() == (self == Self::Asked)
+    }
+}
+
+#[derive(Debug, Default)]
+struct Reading {
     /// Held while somebody reads metadata.
-    reading: Mutex<()>,
+    turn: Mutex<()>,
     /// The state of the documents that was read last, to its end.
-    read_last: Mutex<Option<u128>>,
+    last: Mutex<Option<u128>>,
+}
+
+impl Reading {
+    fn last(&self) -> MutexGuard<'_, Option<u128>> {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Why an application cannot be served.
@@ -93,19 +131,36 @@ pub(crate) fn definitions(
     })
 }
 
+impl Default for Providers {
+    fn default() -> Self {
+        Self::new(None)
+    }
+}
+
 impl Providers {
     /// Metadata that can also come from the network.
     pub fn new(network: Option<Network>) -> Self {
-        Self(Arc::new(Inner {
+        let inner = Arc::new(Inner {
+            known: ArcSwap::default(),
+            twins: ArcSwap::default(),
             network,
-            ..Inner::default()
-        }))
+            attempts: Attempts::default(),
+            downloads: Semaphore::new(network::FETCHES_MAX),
+            asked: Reading::default(),
+            followed: Reading::default(),
+        });
+        if let Some(network) = &inner.network {
+            network.tell_running(Arc::downgrade(&inner));
+        }
+        Self(inner)
     }
 
     /// Reads again what has changed: definitions, files, and what the cluster keeps. Blocking.
     pub fn refresh(&self, services: &Registry, now: Timestamp) {
-        let _reading = self.0.reading.lock();
-        self.read_changes(services, now);
+        for lane in Lane::ALL {
+            let _turn = self.reading(lane).turn.lock();
+            self.read_changes(lane, services, now);
+        }
     }
 
     /// The documents of the cluster, where they are kept.
@@ -121,36 +176,49 @@ impl Providers {
     /// Reads metadata again if documents have come since, or waits for somebody who does. The node that sent a person here
     /// may have fetched it a moment ago.
     pub fn catch_up(&self, services: &Registry, now: Timestamp) {
-        let latest = self.latest();
-        let is_behind = || *self.read_last() != latest;
+        for lane in Lane::ALL {
+            self.catch_up_in(lane, services, now);
+        }
+    }
+
+    fn catch_up_in(&self, lane: Lane, services: &Registry, now: Timestamp) {
+        let reading = self.reading(lane);
+        let is_behind = || *reading.last() != self.latest();
         if is_behind() {
             aside(|| {
-                let _reading = self.0.reading.lock();
+                let _turn = reading.turn.lock();
                 if is_behind() {
-                    self.read_changes(services, now);
+                    self.read_changes(lane, services, now);
                 }
             });
         }
     }
 
-    fn read_last(&self) -> MutexGuard<'_, Option<u128>> {
-        let read = self.0.read_last.lock();
-        read.unwrap_or_else(PoisonError::into_inner)
+    fn reading(&self, lane: Lane) -> &Reading {
+        match lane {
+            Lane::Asked => &self.0.asked,
+            Lane::Followed => &self.0.followed,
+        }
     }
 
-    /// Only for those who hold `reading`: an older state must not replace a newer one.
-    fn read_changes(&self, services: &Registry, now: Timestamp) {
+    /// Only for those whose turn it is in the lane: an older state must not replace a newer one.
+    fn read_changes(&self, lane: Lane, services: &Registry, now: Timestamp) {
         let (documents, latest) = (self.documents(), self.latest());
         let snapshot = services.snapshot();
         let mut wanted: HashMap<Feed, Vec<Arc<RegisteredService>>> = HashMap::new();
         for service in snapshot.iter() {
             let terms = service.saml.iter();
-            for feed in terms.flat_map(|terms| Feed::all_of(terms)) {
+            let feeds = terms.flat_map(|terms| Feed::all_of(terms));
+            for feed in feeds.filter(|feed| lane.has(feed)) {
                 wanted.entry(feed).or_default().push(Arc::clone(service));
             }
         }
-        let twins = documents.map(|documents| Twins::find(&snapshot, &documents.versions().read()));
-        self.0.twins.store(Arc::new(twins.unwrap_or_default()));
+        if lane == Lane::Followed
+            && let Some(documents) = documents
+        {
+            let twins = Twins::find(&snapshot, &documents.versions().read());
+            self.0.twins.store(Arc::new(twins));
+        }
         let known = self.0.known.load_full();
         let state = |(feed, services): (Feed, Vec<Arc<RegisteredService>>)| {
             let is_wanted = |id: &str| {
@@ -174,18 +242,22 @@ impl Providers {
             {
                 tracing::warn!("SAML metadata: {problem}");
             }
-            let definitions = services.iter().map(|service| service.id).collect();
-            let state = state.read_under(conditions, before);
+            let named = services.iter().filter_map(|one| Single::of_service(one));
             let state = State {
-                definitions,
-                ..state
+                definitions: services.iter().map(|service| service.id).collect(),
+                named: named.map(|one| one.entity_id().to_owned()).collect(),
+                ..state.read_under(conditions, before)
             };
-            (feed, state)
+            (feed, Arc::new(state))
         };
-        self.0
-            .known
-            .store(Arc::new(wanted.into_iter().map(state).collect()));
-        *self.read_last() = latest;
+        let read: HashMap<Feed, Arc<State>> = wanted.into_iter().map(state).collect();
+        self.0.known.rcu(|known| {
+            let others = known.iter().filter(|(feed, _)| !lane.has(feed));
+            let all = others.chain(&read);
+            let all = all.map(|(feed, state)| (feed.clone(), Arc::clone(state)));
+            all.collect::<HashMap<_, _>>()
+        });
+        *self.reading(lane).last() = latest;
     }
 
     /// Whether a definition names a server that can be asked for single applications.
@@ -196,92 +268,10 @@ impl Providers {
     }
 
     /// Whether this node cannot use what the cluster has fetched, for example because the publisher signs with another key.
-    pub(crate) fn needs_another(&self, feed: &Feed) -> bool {
+    fn needs_another(&self, feed: &Feed, url: &str) -> bool {
         let known = self.0.known.load();
-        let mut copies = known
-            .get(feed)
-            .into_iter()
-            .flat_map(|state| state.copies.values());
-        copies.any(|read| !read.is_current)
-    }
-
-    /// When the first metadata ends, without that of servers that are asked again when somebody needs it.
-    pub fn ends(&self) -> Option<Timestamp> {
-        let known = self.0.known.load();
-        let followed = known.values().filter(|state| !state.is_asked);
-        let entities = followed.flat_map(|state| state.entities.values());
-        let usable = entities.filter_map(|provider| provider.as_ref().ok());
-        usable.filter_map(|provider| provider.validity.until).min()
-    }
-
-    /// When the publisher that has not answered for longest did so.
-    pub fn fetched(&self) -> Option<Timestamp> {
-        let known = self.0.known.load();
-        let followed = known.values().filter(|state| !state.is_asked);
-        let copies = followed.flat_map(|state| state.copies.values());
-        copies.map(|read| read.copy.fetched()).min()
-    }
-
-    /// What is known, and what is wrong.
-    pub fn report(&self, now: Timestamp) -> Vec<Shown> {
-        let known = self.0.known.load();
-        let mut report = Vec::new();
-        for (feed, state) in known.iter() {
-            let source = feed.source.to_string();
-            for (entity_id, provider) in state.entities.iter() {
-                let until = provider
-                    .as_ref()
-                    .ok()
-                    .and_then(|known| known.validity.until);
-                let problem = match provider {
-                    Err(error) => Some(error.to_string()),
-                    Ok(_) if until.is_some_and(|until| until <= now) && !feed.is_by_hand() => {
-                        Some(Error::Expired.to_string())
-                    }
-                    Ok(_) => None,
-                };
-                let ending = until.filter(|_| problem.is_none() && feed.is_by_hand());
-                let warning = ending.and_then(|until| uploaded::ending(until, now));
-                let url = feed.url_of(entity_id);
-                let read = url.and_then(|url| state.copies.get(&url));
-                let since = read.map(|read| read.copy.fetched()).or(state.since);
-                report.push(Shown {
-                    entity_id: Some(entity_id.clone()),
-                    source: Some(source.clone()),
-                    since: Some(since.map(|since| since.to_string())),
-                    definitions: Some(state.definitions.clone()),
-                    valid_until: Some(until.map(|until| until.to_string())),
-                    problem,
-                    warning: Some(warning),
-                    ..Shown::default()
-                });
-            }
-            let is_read = state.since.is_some() || !state.copies.is_empty();
-            let is_useless = is_read && state.entities.is_empty() && !state.is_asked;
-            let useless = is_useless.then(|| Unknown::Elsewhere.to_string());
-            if let Some(problem) = state.problem.as_ref().or(useless.as_ref()) {
-                let entity_id = match &feed.source {
-                    MetadataSource::Uploaded(uploaded) => Some(uploaded.entity_id.clone()),
-                    _ => None,
-                };
-                report.push(Shown {
-                    entity_id,
-                    source: Some(source),
-                    since: Some(state.since.map(|since| since.to_string())),
-                    definitions: Some(state.definitions.clone()),
-                    problem: Some(problem.clone()),
-                    ..Shown::default()
-                });
-            }
-        }
-        report.extend(self.0.twins.load().report());
-        report.sort_by_cached_key(|one| (one.entity_id.is_none(), one.entity_id.clone()));
-        report
-    }
-
-    /// What could not be fetched.
-    pub fn failures(&self) -> Vec<Shown> {
-        self.0.attempts.report()
+        let read = known.get(feed).and_then(|state| state.copies.get(url));
+        read.is_some_and(|read| !read.is_current)
     }
 
     /// An application by its entity id, unless a server has to be asked about it first.
@@ -292,17 +282,23 @@ impl Providers {
         now: Timestamp,
     ) -> Result<Application, Unknown> {
         let application = self.known(services, entity_id, now)?;
-        let refresh = Duration::from_secs(application.terms.metadata.refresh_s.into());
-        let known = self.0.known.load();
-        let is_old = |feed: &Feed| {
-            let url = feed.url_of(entity_id).filter(|_| feed.is_asked());
-            let read = url.and_then(|url| known.get(feed)?.copies.get(&url));
-            read.is_some_and(|read| read.copy.is_due(refresh, now))
-        };
-        if Feed::all_of(&application.terms).iter().any(is_old) {
+        let feeds = Feed::all_of(&application.terms);
+        if feeds
+            .iter()
+            .any(|feed| self.is_old(feed, &application, now))
+        {
             return Err(Unknown::Old);
         }
         Ok(application)
+    }
+
+    /// Whether a server for single applications is to be asked about this one again.
+    fn is_old(&self, feed: &Feed, application: &Application, now: Timestamp) -> bool {
+        let refresh = Duration::from_secs(application.terms.metadata.refresh_s.into());
+        let known = self.0.known.load();
+        let state = known.get(feed).filter(|_| feed.is_asked());
+        let copy = state.and_then(|state| state.copy_of(feed, &application.provider.entity_id));
+        copy.is_some_and(|copy| copy.is_due(refresh, now))
     }
 
     /// An application by its entity id, with the last good copy of its metadata.
@@ -345,6 +341,7 @@ impl Providers {
                     terms,
                     provider,
                     is_verified: feed.signature.is_some(),
+                    fetched: state.copy_of(&feed, entity_id).map(Copy::fetched),
                 });
             }
         }
@@ -365,6 +362,7 @@ impl Providers {
                 registered: Arc::clone(registered),
                 provider: read(&terms, entity_id, now).ok()??,
                 is_verified: terms.metadata.signature.is_some(),
+                fetched: None,
                 terms,
             })
         })

@@ -5,6 +5,7 @@ use std::path::Path;
 use castor_documents::{Id, Stamp, Version, Versions};
 use castor_proto::ids::NodeName;
 use castor_saml::keys::Credential;
+use castor_saml::metadata::Error;
 use castor_saml::signature::sign;
 use castor_saml::xml::{Draft, Namespace, Writer};
 use jiff::{SignedDuration, Timestamp};
@@ -175,6 +176,82 @@ fn a_publisher_changes_its_key_while_both_count() {
         let found = found(&providers, &services, WIKI);
         assert_eq!(found.as_deref().map_err(|_| ()), expected);
     }
+}
+
+#[test]
+fn services_of_a_long_text_are_the_same_as_those_of_a_short_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let ids: Vec<String> = (0..600)
+        .map(|n| format!("https://{n}.example.org/"))
+        .collect();
+    let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
+    let registrar = "<md:Extensions><RegistrationInfo xmlns='urn:oasis:names:tc:SAML:metadata:rpi' \
+                     registrationAuthority='https://federation.example.org/'/></md:Extensions>";
+    let short = group(&ids, "https://a.example.org/?a&b", 5).into_text();
+    let short = short.replacen('>', &format!(">{registrar}"), 1);
+    let long = format!("{short}{}", " ".repeat(feed::LONG));
+    let [short, long] = [("short.xml", short), ("long.xml", long)].map(|(name, text)| {
+        let file = folder.path().join(name);
+        std::fs::write(&file, text).unwrap();
+        let (services, providers) = (in_file(&file, json!({})), Providers::default());
+        providers.refresh(&services, now());
+        move |id: &str| providers.known(&services, id, now()).unwrap().provider
+    });
+    // Some of them share a place in the cache.
+    for number in [0, 256, 512, 0, 599, 343] {
+        assert_eq!(long(ids[number]), short(ids[number]));
+    }
+    assert!(long(ids[1]).registrar.is_some());
+    let first = long(ids[0]);
+    assert!(Arc::ptr_eq(&first, &long(ids[0])), "it is read once");
+    long(ids[256]);
+    assert_eq!(Arc::strong_count(&first), 1, "the cache is bounded");
+}
+
+#[test]
+fn a_broken_service_of_a_federation_is_a_problem_only_if_a_definition_names_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("all.xml");
+    let ids = [WIKI, "https://b.example.org/", "https://c.example.org/"];
+    let text = group(&ids, "https://a.example.org/", 5).into_text();
+    std::fs::write(&file, text.replacen("HTTP-POST", "HTTP-Artifact", 1)).unwrap();
+    let place = format!("file:{}", file.display());
+    let of = |covers: &str| {
+        definition(
+            1,
+            covers,
+            &place,
+            json!({ "metadataMaxValidity": 1_000_000 }),
+        )
+    };
+    let (services, providers) = (Registry::new(snapshot(&[of(".+")])), Providers::default());
+    providers.refresh(&services, now());
+    assert_eq!(providers.problems(now()), [""; 0]);
+    let report = providers.report(now());
+    assert_eq!(report.iter().filter(|one| one.problem.is_some()).count(), 1);
+    let ended = providers.problems(now() + SignedDuration::from_hours(24 * 6));
+    assert!(
+        ended.len() == 1 && ended[0].contains("all.xml: the metadata has expired"),
+        "{ended:?}"
+    );
+    let mut own = of(WIKI);
+    own["id"] = 2.into();
+    own["name"] = "own".into();
+    services.replace(snapshot(&[of(".+"), own]));
+    providers.refresh(&services, now());
+    let problems = providers.problems(now());
+    assert!(
+        problems.len() == 1 && problems[0].starts_with(WIKI),
+        "{problems:?}"
+    );
+}
+
+#[test]
+fn long_texts_are_read_at_low_priority() {
+    let nice = || rustix::process::getpriority_process(None).unwrap();
+    let own = nice();
+    assert_eq!(feed::after_requests(feed::LONG, nice), own.max(10));
+    assert_eq!((feed::after_requests(1_000, nice), nice()), (own, own));
 }
 
 #[test]

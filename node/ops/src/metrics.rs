@@ -45,6 +45,8 @@ pub struct Metrics {
     pub saml_metadata_fetched: Gauge,
     /// Attempts to fetch metadata.
     pub saml_metadata_fetches: IntCounterVec,
+    /// Sources of SAML metadata that this node could not fetch, or had to refuse.
+    pub saml_metadata_failing: Gauge,
 }
 
 impl std::fmt::Debug for Metrics {
@@ -105,6 +107,11 @@ impl Metrics {
             "When the server that has not answered for longest last gave its SAML metadata; 0 if there is none.",
         )?;
         registry.register(Box::new(saml_metadata_fetched.clone()))?;
+        let saml_metadata_failing = Gauge::new(
+            "castor_saml_metadata_failing_sources",
+            "Servers whose SAML metadata this node could not fetch, or had to refuse, when it tried last.",
+        )?;
+        registry.register(Box::new(saml_metadata_failing.clone()))?;
         let saml_metadata_fetches = IntCounterVec::new(
             Opts::new(
                 "castor_saml_metadata_fetches_total",
@@ -122,6 +129,7 @@ impl Metrics {
             saml_metadata_expiry,
             saml_metadata_fetched,
             saml_metadata_fetches,
+            saml_metadata_failing,
         })
     }
 

@@ -7,6 +7,7 @@ use castor_documents::Version;
 use castor_replication::driver::Readiness;
 use jiff::Timestamp;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use zeroize::Zeroizing;
 
 use super::parts::Shared;
@@ -76,6 +77,9 @@ impl Sources {
         for (gauge, at) in metadata {
             gauge.set(seconds(at).unwrap_or(0.0));
         }
+        metrics
+            .saml_metadata_failing
+            .set(state.metadata_failing as f64);
         metrics.degraded.set("saml", state.problems);
     }
 
@@ -110,11 +114,15 @@ impl Sources {
         };
         let servers = async {
             let mut definitions = self.services.changes();
+            let mut rounds = JoinSet::new();
             loop {
+                while rounds.try_join_next().is_some() {}
                 // Before that it cannot store what it fetches.
                 if self.tickets.readiness() == Readiness::Ready {
                     let now = clock::timestamp(self.tickets.date_now());
-                    self.saml.fetch_due(&self.services, now).await;
+                    let (saml, services) = (self.saml.clone(), Arc::clone(&self.services));
+                    // A download may take an hour. A round lasts only as long as those that it has begun.
+                    rounds.spawn(async move { saml.fetch_due(&services, now).await });
                 }
                 if !wait(&mut definitions).await {
                     return;

@@ -1,36 +1,46 @@
-//! Fetches metadata: one node for all, and each text is checked before the cluster gets it.
+//! Decides when metadata is fetched: by one node for all.
 //!
 //! What a URL has is fetched again and again, by the next node if one cannot reach it. A server that knows single
-//! applications is asked when somebody comes from one, and again when that copy is old.
+//! applications is asked when somebody comes from one. Only the first person waits for that: an old copy answers, and is
+//! fetched anew beside the sign-in.
 
+mod download;
+mod fetch;
+
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use castor_proto::ids::NodeName;
 use jiff::Timestamp;
 use prometheus::IntCounterVec;
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 
-use super::attempts::Turn;
-use super::copy::{Contents, Copy, WHOLE_MAX};
-use super::feed::{Feed, after_requests};
-use super::{Providers, Unknown, definitions};
-use castor_cluster::documents::{Change, Documents};
+use super::attempts::{Outcome, PAUSE, Pace, Turn};
+use super::copy::Copy;
+use super::feed::Feed;
+use super::{Application, Inner, Lane, Providers, Unknown, definitions};
+use castor_cluster::documents::Documents;
 use castor_cluster::questions::Questions;
-use castor_ops::outbound::{Call, CallError, Outbound, Purpose, Reach, Target};
-use castor_saml::metadata;
+use castor_config::clock;
+use castor_ops::outbound::Outbound;
 use castor_services::Registry;
-use castor_services::saml::MetadataSource;
+use castor_services::saml::{MetadataSource, SamlTerms};
+use fetch::{Fetch, later};
 
-/// Most URLs that are fetched at the same time.
-const FETCHES_MAX: usize = 8;
-/// How long the metadata of a federation may be on its way.
-const DOWNLOAD: Duration = Duration::from_secs(300);
-/// Most applications that are kept of one server.
-const COPIES_MAX: usize = 1_000;
-/// A copy that was fetched within this time is in use.
-const IN_USE: Duration = Duration::from_hours(24);
+/// Most URLs that are followed at the same time.
+pub(crate) const FETCHES_MAX: usize = 8;
+/// After so many pauses, the last node tries what all others could not fetch.
+const PLACES_MAX: usize = 5;
+/// What a node gives each one before it to begin, while nobody can sign in for lack of a copy.
+const HURRY: Duration = Duration::from_secs(5);
+/// What is added to the pause before a long text is tried again, while its last copy serves.
+const LONG_PAUSE: Duration = Duration::from_mins(4);
 /// How long a copy is kept that nobody needs.
 const UNUSED: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The subject of the question which URLs a node is fetching.
+const ABOUT: &str = "metadata-fetches";
+/// How long a node may take to answer it.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 /// What fetching needs.
 #[derive(Debug)]
@@ -48,7 +58,8 @@ pub struct Network {
 }
 
 impl Providers {
-    /// Fetches again what is due, as far as it is the turn of this node.
+    /// Fetches again what is due, as far as it is the turn of this node. On a slow line this takes long, and further calls
+    /// meanwhile fetch the rest.
     pub async fn fetch_due(&self, services: &Registry, now: Timestamp) {
         let Some(network) = &self.0.network else {
             return;
@@ -58,10 +69,11 @@ impl Providers {
             let turn =
                 |node: &NodeName| *blake3::hash(format!("{node} {url}").as_bytes()).as_bytes();
             let own = turn(&network.node);
-            nodes.iter().filter(|node| turn(node) > own).count()
+            let before = nodes.iter().filter(|node| turn(node) > own);
+            before.take(PLACES_MAX).count() as u32
         };
         let mut copies = Copy::all(&network.documents.versions().read());
-        let (mut fetching, mut used) = (JoinSet::new(), Vec::new());
+        let (mut due, mut used) = (Vec::new(), Vec::new());
         for (feed, refresh) in Feed::all_in(services) {
             let MetadataSource::Url(url) = feed.source.clone() else {
                 used.push((feed.source.to_string(), Timestamp::MIN));
@@ -72,29 +84,44 @@ impl Providers {
             let copy = found.map(|found| copies.swap_remove(found));
             let fetched = copy.as_ref().map_or(Timestamp::MIN, Copy::fetched);
             used.push((url.clone(), fetched));
-            let is_due =
-                copy.is_none_or(|copy| copy.is_due(refresh, now)) || self.needs_another(&feed);
-            // Without any copy nobody can sign in there.
-            let before = if fetched == Timestamp::MIN {
-                0
-            } else {
-                place(&url)
-            };
-            if !is_due || self.0.attempts.begin(&url, before, now) != Turn::Now {
-                continue;
+            let good = copy.as_ref().filter(|_| !self.needs_another(&feed, &url));
+            if good.is_none_or(|copy| copy.is_due(refresh, now)) {
+                let pace = pace(place(&url), good.filter(|copy| !copy.has_ended(now)));
+                let has_copy = good.is_some();
+                due.push((
+                    Fetch {
+                        feed,
+                        url,
+                        refresh,
+                        has_copy,
+                    },
+                    pace,
+                    copy,
+                ));
             }
-            if fetching.len() >= FETCHES_MAX {
-                fetching.join_next().await;
-            }
-            let this = self.clone();
-            fetching.spawn(async move { this.fetch(&feed, &url, now).await });
         }
-        while fetching.join_next().await.is_some() {}
+        let elsewhere = if due.is_empty() {
+            Vec::new()
+        } else {
+            network.running().await
+        };
+        due.retain(|(fetch, _, copy)| {
+            !elsewhere.contains(&fetch.url) && network.copy(&fetch.feed, &fetch.url) == *copy
+        });
+        let begun = due.into_iter().filter_map(|(fetch, pace, _)| {
+            match self.0.attempts.begin(&fetch.url, pace, now) {
+                Turn::Now(running) => Some(self.spawn(fetch, running, now)),
+                _ => None,
+            }
+        });
+        for fetch in begun.collect::<Vec<_>>() {
+            end_of(fetch).await;
+        }
         let fetched = |source: &str| {
             let mut used = used.iter().filter(|(used, _)| used == source);
             used.next().map(|(_, fetched)| *fetched)
         };
-        self.0.attempts.forget(fetched);
+        self.0.attempts.forget(fetched, now);
         copies.retain(|copy| copy.is_older(UNUSED, now) && place(&copy.url) == 0);
         let unused = network.removal(&copies);
         if let Err(why) = network.save(unused).await {
@@ -103,35 +130,47 @@ impl Providers {
     }
 
     /// Asks for an application that the cluster has not met yet, or not for long, where its definitions name a server for
-    /// such questions.
-    pub async fn ask_for(&self, services: &Registry, entity_id: &str, now: Timestamp) {
-        let Some(network) = &self.0.network else {
-            return;
-        };
-        // Another node may have asked.
-        self.catch_up(services, now);
+    /// such questions. Waits for the answer only if there is no valid copy, or the old one does not `fit` the request at
+    /// hand: the application may have another key or address by now.
+    pub async fn ask_for(
+        &self,
+        services: &Registry,
+        entity_id: &str,
+        now: Timestamp,
+        fits: impl Fn(&Application) -> bool,
+    ) {
         if self.find(services, entity_id, now).is_ok() {
             return;
         }
+        // Another node may have asked.
+        self.catch_up_in(Lane::Asked, services, now);
+        if let Ok(application) = self.known(services, entity_id, now) {
+            let feeds = Feed::all_of(&application.terms).into_iter();
+            let old = feeds.filter(|feed| self.is_old(feed, &application, now));
+            let asked = old.filter_map(|feed| self.ask(feed, &application.terms, entity_id, now));
+            let asked: Vec<_> = asked.collect();
+            if !asked.is_empty() && !fits(&application) {
+                for fetch in asked {
+                    end_of(fetch).await;
+                }
+                self.catch_up_in(Lane::Asked, services, now);
+            }
+            return;
+        }
         for registered in definitions(services, entity_id) {
-            let terms = registered.saml.iter();
-            let terms = terms.filter(|terms| terms.metadata.takes(entity_id));
-            let feeds: Vec<Feed> = terms.flat_map(|terms| Feed::all_of(terms)).collect();
-            for feed in feeds.iter().filter(|feed| feed.is_asked()) {
-                let Some(url) = feed.url_of(entity_id) else {
-                    continue;
-                };
-                let turn = match network.copy(feed, &url) {
-                    Some(_) => self.0.attempts.begin(&url, 0, now),
-                    None => self.0.attempts.begin_with_stranger(&url, now),
-                };
-                match turn {
-                    Turn::Now => self.fetch(feed, &url, now).await,
-                    Turn::Later => {}
-                    Turn::Limited => network.count("limited"),
+            let terms = registered.saml.as_deref();
+            let Some(terms) = terms.filter(|terms| terms.metadata.takes(entity_id)) else {
+                continue;
+            };
+            for feed in Feed::all_of(terms).into_iter().filter(Feed::is_asked) {
+                if let Some(fetch) = self.ask(feed, terms, entity_id, now) {
+                    end_of(fetch).await;
+                }
+                self.catch_up_in(Lane::Asked, services, now);
+                if self.of(&registered, entity_id, now).is_ok() {
+                    return;
                 }
             }
-            self.catch_up(services, now);
             let found = self.of(&registered, entity_id, now);
             if !matches!(found, Err(Unknown::Elsewhere)) {
                 return;
@@ -139,116 +178,135 @@ impl Providers {
         }
     }
 
+    /// Asks a server about an application, unless that was done a short while ago. All who come meanwhile share the question.
+    fn ask(
+        &self,
+        feed: Feed,
+        terms: &SamlTerms,
+        entity_id: &str,
+        now: Timestamp,
+    ) -> Option<watch::Receiver<()>> {
+        let (network, url) = (self.0.network.as_ref()?, feed.url_of(entity_id)?);
+        let refresh = Duration::from_secs(terms.metadata.refresh_s.into());
+        let copy = network.copy(&feed, &url);
+        let good = copy
+            .as_ref()
+            .filter(|copy| !copy.has_ended(now) && !self.needs_another(&feed, &url));
+        // Such as the copy of a broken application: asking again does not mend it.
+        if good.is_some_and(|copy| !copy.is_due(refresh, now)) {
+            return None;
+        }
+        let pace = Pace {
+            is_stranger: copy.is_none(),
+            ..pace(0, None)
+        };
+        let has_copy = good.is_some();
+        match self.0.attempts.begin(&url, pace, now) {
+            Turn::Now(running) => Some(self.spawn(
+                Fetch {
+                    feed,
+                    url,
+                    refresh,
+                    has_copy,
+                },
+                running,
+                now,
+            )),
+            Turn::Running(ended) => Some(ended),
+            Turn::Later => None,
+            Turn::Limited => {
+                network.count("limited");
+                None
+            }
+        }
+    }
+
+    /// Fetches in a task of its own, which goes on when the browser that caused it has left.
+    fn spawn(
+        &self,
+        fetch: Fetch,
+        running: watch::Sender<()>,
+        now: Timestamp,
+    ) -> watch::Receiver<()> {
+        let (this, ended) = (self.clone(), running.subscribe());
+        tokio::spawn(async move {
+            this.fetch(&fetch, now).await;
+            drop(running);
+        });
+        ended
+    }
+
     /// Fetches one URL, and tells operators how it went.
-    async fn fetch(&self, feed: &Feed, url: &str, now: Timestamp) {
+    async fn fetch(&self, fetch: &Fetch, now: Timestamp) {
         let Some(network) = &self.0.network else {
             return;
         };
-        let fetched = network.fetch(feed, url, now).await;
-        network.count(match &fetched {
-            Ok(true) => "fetched",
-            Ok(false) => "unknown",
+        let began = clock::timer_now();
+        let _turn = match fetch.feed.is_asked() {
+            true => None,
+            false => Some(self.0.downloads.acquire().await),
+        };
+        let mut outcome = network.fetch(fetch, later(now, began.elapsed())).await;
+        network.count(match &outcome {
+            Ok(Outcome::Fetched) => "fetched",
+            Ok(Outcome::Unknown(_)) => "unknown",
             Err(_) => "failed",
         });
-        let failure = fetched.err().map(|why| match network.copy(feed, url) {
-            Some(_) => format!("{why}; the last copy goes on"),
-            None => why,
-        });
-        if let Some(why) = &failure {
+        if let Err(failure) = &mut outcome {
+            let copy = network.copy(&fetch.feed, &fetch.url);
+            if copy.is_some_and(|copy| fetch.has_copy && !copy.has_ended(now)) {
+                failure.why.push_str("; the last copy goes on");
+            }
+            let (url, why) = (&fetch.url, &failure.why);
             tracing::warn!(url, why, "SAML metadata was not fetched");
         }
-        let source = feed.source.to_string();
-        self.0.attempts.end(source, now, failure);
+        let place = (fetch.feed.source.to_string(), &*fetch.url);
+        self.0
+            .attempts
+            .end(place, outcome, later(now, began.elapsed()));
     }
 }
 
 impl Network {
+    /// Tells other nodes what this one is fetching, so that they do not share a slow line with it.
+    pub(crate) fn tell_running(&self, providers: Weak<Inner>) {
+        self.questions.answer(ABOUT, move |_, (): ()| {
+            let providers: Option<Arc<Inner>> = providers.upgrade();
+            let running = providers.map(|inner| inner.attempts.running());
+            std::future::ready(running.unwrap_or_default())
+        });
+    }
+
+    /// The URLs that other nodes are fetching.
+    async fn running(&self) -> Vec<String> {
+        let nodes = self.questions.nodes(ABOUT);
+        let told = self
+            .questions
+            .ask_each::<Vec<String>>(nodes, ABOUT, &(), PATIENCE);
+        told.await.into_values().flatten().flatten().collect()
+    }
+
     fn count(&self, outcome: &str) {
         self.fetches.with_label_values(&[outcome]).inc();
     }
+}
 
-    /// What is stored of a URL.
-    fn copy(&self, feed: &Feed, url: &str) -> Option<Copy> {
-        Copy::find(&feed.key(), url, &self.documents.versions().read())
+/// How soon a node asks that has so many nodes before it, while this copy serves.
+fn pace(place: u32, serving: Option<&Copy>) -> Pace {
+    let again = PAUSE * place.max(1);
+    Pace {
+        first: serving.map_or(HURRY, |_| PAUSE) * place,
+        again: match serving.is_some_and(Copy::is_long) {
+            true => again + LONG_PAUSE,
+            false => again,
+        },
+        is_stranger: false,
     }
+}
 
-    /// Fetches and stores what a URL has. Returns `false` if its server does not know the application.
-    async fn fetch(&self, feed: &Feed, url: &str, now: Timestamp) -> Result<bool, String> {
-        let target = Target::parse(url).map_err(|error| error.to_string())?;
-        let is_tls = url.to_ascii_lowercase().starts_with("https:");
-        let answer_max = if feed.is_asked() {
-            WHOLE_MAX
-        } else {
-            metadata::LENGTH_MAX
-        };
-        let call = Call {
-            purpose: Purpose::Metadata,
-            target,
-            // A definition may be written by somebody who must not reach the inner network from here.
-            reach: Reach::Public,
-            // Definitions allow plain http for signed metadata only.
-            plain: feed.signature.is_some(),
-            posted: None,
-            answer_max,
-        };
-        let answer = match feed.is_asked() {
-            // Somebody is waiting.
-            true => self.outbound.call(call).await,
-            false => self.outbound.download(call, DOWNLOAD).await,
-        };
-        let answer = answer.map_err(|error| match error {
-            CallError::TooLarge(_) => metadata::Error::TooLong(answer_max).to_string(),
-            error => error.to_string(),
-        })?;
-        let former = self.copy(feed, url);
-        let is_new = former.is_none();
-        let status = answer.status.as_u16();
-        // Without TLS anybody on the way can say that an application is gone.
-        if feed.is_asked() && [404, 410].contains(&status) && (is_tls || former.is_none()) {
-            self.save(self.removal(former.as_slice())).await?;
-            return Ok(false);
-        }
-        if !answer.status.is_success() {
-            return Err(format!("status {status}"));
-        }
-        let (checked, at, documents) = (feed.clone(), url.to_owned(), self.documents.clone());
-        let checking = tokio::task::spawn_blocking(move || {
-            after_requests(answer.body.len(), || {
-                let last = former.and_then(|copy| checked.stamp(&copy, documents.versions(), now));
-                let kept = checked.check((&at, &answer.body), last.as_ref(), now)?;
-                let place = (checked.key(), at.as_str());
-                Ok::<_, String>(Copy::pack(place, kept, now))
-            })
-        });
-        let (copy, contents) = checking.await.map_err(|error| error.to_string())??;
-        let mut changes = copy.replace(contents, &self.documents.versions().read());
-        let mut others = feed.copies(&self.documents.versions().read());
-        others.retain(|other| other.url != copy.url);
-        let surplus = Copy::beyond(COPIES_MAX - 1, others);
-        // Anybody can send names, and must not push out what people use.
-        if is_new && surplus.iter().any(|copy| !copy.is_older(IN_USE, now)) {
-            return Err(format!(
-                "{COPIES_MAX} applications of this server are in use"
-            ));
-        }
-        changes.extend(self.removal(&surplus));
-        self.save(changes).await.map(|()| true)
-    }
-
-    /// The changes that remove copies.
-    fn removal(&self, copies: &[Copy]) -> Vec<Change> {
-        let versions = self.documents.versions().read();
-        let removal = |copy: &Copy| copy.replace(Contents::new(), &versions);
-        copies.iter().flat_map(removal).collect()
-    }
-
-    async fn save(&self, changes: Vec<Change>) -> Result<(), String> {
-        if changes.is_empty() {
-            return Ok(());
-        }
-        let saved = self.documents.change(changes, self.node.as_str()).await;
-        saved.map(drop).map_err(|error| error.to_string())
-    }
+async fn end_of(mut fetch: watch::Receiver<()>) {
+    // Nothing is ever sent: the channel closes.
+    let _ = fetch.changed().await;
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper::body::Body as _;
 use hyper_util::rt::TokioIo;
@@ -51,6 +51,8 @@ use slots::Slots;
 const HEAD_MAX: usize = 32 * 1024;
 /// Most headers of an answer.
 const HEADERS_MAX: usize = 100;
+/// From this length on, in bytes, a body gets all the room that it may need.
+const LONG: usize = 4 << 20;
 
 /// The reason for a call; label of the metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,11 +120,24 @@ pub struct Call {
     pub answer_max: usize,
 }
 
+/// How slowly a long answer may come.
+#[derive(Debug, Clone, Copy)]
+pub struct Patience {
+    /// For the head of the answer, and then for each `step` of its body.
+    pub pause: Duration,
+    /// In bytes.
+    pub step: usize,
+    /// For the whole body.
+    pub most: Duration,
+}
+
 /// The answer of an application.
 #[derive(Debug, Clone)]
 pub struct Answer {
     /// The status. A redirect is not followed, so its status appears here.
     pub status: StatusCode,
+    /// Its headers.
+    pub headers: HeaderMap,
     /// The body; empty if `answer_max` was 0.
     pub body: Bytes,
 }
@@ -176,23 +191,24 @@ impl Outbound {
     /// # Errors
     /// [`CallError`]; an answer with any status is not an error.
     pub async fn call(&self, call: Call) -> Result<Answer, CallError> {
-        self.within(call, None).await
+        self.download(call, HeaderMap::new(), None).await
     }
 
-    /// The same for a long answer: its body may take `most`, as long as each `outbound.timeout` brings some of it.
+    /// The same with further headers, and with other limits of time for an answer that may be long.
     ///
     /// # Errors
     /// [`CallError`]; an answer with any status is not an error.
-    pub async fn download(&self, call: Call, most: Duration) -> Result<Answer, CallError> {
-        self.within(call, Some(most)).await
-    }
-
-    async fn within(&self, call: Call, most: Option<Duration>) -> Result<Answer, CallError> {
+    pub async fn download(
+        &self,
+        call: Call,
+        headers: HeaderMap,
+        patience: Option<Patience>,
+    ) -> Result<Answer, CallError> {
         let shared = &*self.shared;
         let began = clock::monotonic();
         let purpose = call.purpose.as_str();
         let _in_flight = shared.metrics.enter();
-        let result = shared.bounded(call, most).await;
+        let result = shared.bounded(call, headers, patience).await;
         let took = began.elapsed().as_secs_f64();
         shared
             .metrics
@@ -224,12 +240,17 @@ fn class(status: StatusCode) -> &'static str {
 }
 
 impl Shared {
-    async fn bounded(&self, call: Call, longest: Option<Duration>) -> Result<Answer, CallError> {
+    async fn bounded(
+        &self,
+        call: Call,
+        headers: HeaderMap,
+        patience: Option<Patience>,
+    ) -> Result<Answer, CallError> {
         let config = self.config.load().outbound.clone();
         if !call.target.tls && !call.plain {
             return Err(CallError::Plain);
         }
-        let limit = config.timeout.0;
+        let limit = patience.map_or(config.timeout.0, |patience| patience.pause);
         let began = clock::timer_now();
         let (most, per_host) = (config.max_concurrent, config.max_per_host);
         let turn = self.slots.acquire(&call.target.host, most, per_host);
@@ -244,12 +265,18 @@ impl Shared {
             let trust = self.trust.load_full();
             let connected =
                 connect::connect(&call.target, call.reach, &config, &self.resolver, &trust).await?;
-            ask(&call, connected).await
+            ask(&call, headers, connected).await
         };
         let asked = tokio::time::timeout(left(), asked).await.map_err(late)??;
-        let reading = read(&call, asked, limit);
-        let longest = longest.unwrap_or_else(left);
-        tokio::time::timeout(longest, reading).await.map_err(late)?
+        let patience = patience.unwrap_or(Patience {
+            pause: limit,
+            step: 1,
+            most: left(),
+        });
+        let reading = read(&call, asked, patience);
+        tokio::time::timeout(patience.most, reading)
+            .await
+            .map_err(late)?
     }
 }
 
@@ -260,10 +287,11 @@ struct Asked {
 }
 
 /// Sends one request and reads the head of its answer.
-async fn ask(call: &Call, connected: Connected) -> Result<Asked, CallError> {
+async fn ask(call: &Call, headers: HeaderMap, connected: Connected) -> Result<Asked, CallError> {
     let host = call.target.host.clone();
     let broken = |error: &hyper::Error| CallError::Broken(host.clone(), cause(error));
-    let request = request(call, connected.by_proxy)?;
+    let mut request = request(call, connected.by_proxy)?;
+    request.headers_mut().extend(headers);
     let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
         // Sends head and body in one write, because some applications read a posted body only once.
         .writev(false)
@@ -282,22 +310,33 @@ async fn ask(call: &Call, connected: Connected) -> Result<Asked, CallError> {
     })
 }
 
-/// Reads the body of an answer. Each part of it may take `pause`.
-async fn read(call: &Call, asked: Asked, pause: Duration) -> Result<Answer, CallError> {
+/// Reads the body of an answer, as long as it makes progress.
+async fn read(call: &Call, asked: Asked, patience: Patience) -> Result<Answer, CallError> {
     let host = || call.target.host.clone();
-    let status = asked.answer.status();
+    let (head, body) = asked.answer.into_parts();
+    let (status, headers) = (head.status, head.headers);
     if call.answer_max == 0 {
         return Ok(Answer {
             status,
+            headers,
             body: Bytes::new(),
         });
     }
-    let mut body = Limited::new(asked.answer.into_body(), call.answer_max);
+    let mut body = Limited::new(body, call.answer_max);
     // A long body is in memory only once.
     let length = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let mut text = Vec::with_capacity(length.min(call.answer_max));
+    let mut progress = (clock::timer_now(), 0);
     loop {
-        let frame = tokio::time::timeout(pause, body.frame()).await;
+        if text.len() - progress.1 >= patience.step {
+            progress = (clock::timer_now(), text.len());
+        }
+        if length == 0 && text.len() >= LONG {
+            // The system gives memory only where something is written. If it refuses, the text grows in steps.
+            let _ = text.try_reserve_exact(call.answer_max.saturating_sub(text.len()));
+        }
+        let left = patience.pause.saturating_sub(progress.0.elapsed());
+        let frame = tokio::time::timeout(left, body.frame()).await;
         match frame.map_err(|_| CallError::Timeout(host()))? {
             Some(Ok(frame)) => text.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
             Some(Err(error)) if error.is::<LengthLimitError>() => {
@@ -311,6 +350,7 @@ async fn read(call: &Call, asked: Asked, pause: Duration) -> Result<Answer, Call
     }
     Ok(Answer {
         status,
+        headers,
         body: text.into(),
     })
 }

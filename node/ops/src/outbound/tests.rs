@@ -379,12 +379,24 @@ async fn a_long_answer_may_take_longer_than_others_while_it_comes() {
     let [all, part] = ["all", "part"].map(|path| call(&format!("http://{slow}/{path}")));
     let late = CallError::Timeout("127.0.0.1".into());
     assert_eq!(outbound.call(all.clone()).await.unwrap_err(), late);
-    let minute = Duration::from_secs(60);
-    let answer = outbound.download(all.clone(), minute).await.unwrap();
-    assert_eq!(&*answer.body, b"xxxxxxxx");
-    assert_eq!(outbound.download(part, minute).await.unwrap_err(), late);
-    let short = Duration::from_millis(300);
-    assert_eq!(outbound.download(all, short).await.unwrap_err(), late);
+    let download = |call: &Call, step, most_ms| {
+        let patience = Patience {
+            pause: Duration::from_millis(500),
+            step,
+            most: Duration::from_millis(most_ms),
+        };
+        outbound.download(call.clone(), HeaderMap::new(), Some(patience))
+    };
+    let (slow, stalled, trickling, endless) = tokio::join!(
+        download(&all, 1, 60_000),
+        download(&part, 1, 60_000),
+        download(&all, 8, 60_000),
+        download(&all, 1, 300),
+    );
+    assert_eq!(&*slow.unwrap().body, b"xxxxxxxx");
+    for ended in [stalled, trickling, endless] {
+        assert_eq!(ended.unwrap_err(), late);
+    }
 }
 
 #[tokio::test]

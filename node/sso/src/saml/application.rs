@@ -36,7 +36,10 @@ impl Saml {
     ) -> Result<Application, LoginRefusal> {
         let (services, now) = (&context.sso.services, context.now());
         let find = || self.inner.providers.known(services, entity_id, now);
-        let found = find().or_else(|_| {
+        let found = find().or_else(|unknown| {
+            if unknown == Unknown::Definition {
+                return Err(unknown);
+            }
             self.inner.providers.catch_up(services, now);
             find()
         });

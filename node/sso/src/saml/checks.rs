@@ -18,6 +18,7 @@ use super::request::Request;
 use super::single_sign_on::malformed;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::LoginRefusal;
+use castor_config::words::count_of;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_web::pages::ErrorKind;
 
@@ -54,7 +55,7 @@ impl Saml {
         let (consumer, is_served) = match consumer {
             Ok((consumer, is_served)) => (consumer.location.clone(), is_served),
             Err(NoEndpoint::Unknown) => {
-                return Err(context.forged(sender, &NoEndpoint::Unknown));
+                return Err(context.forged(&application, &NoEndpoint::Unknown));
             }
             Err(error) => return Err(malformed(&error)),
         };
@@ -121,27 +122,60 @@ impl Saml {
         let read = AuthnRequest::read_any(asked.message);
         let (request, other_version) = read.map_err(|error| malformed(&error))?;
         let application = self.application(context, &request.header.issuer)?;
-        let certificates = &application.provider.signing;
-        let is_demanded = application.provider.requests_signed;
-        let (sha1, skew) = (application.terms.signing.sha1, application.terms.skew());
-        let verified = match asked.signature {
-            Some(signature) => signature.verify(certificates, sha1),
-            None if request.signed || is_demanded => verify(asked.message, certificates, sha1),
-            None => Ok(()),
-        };
-        match verified {
-            // As good as none, which is enough here.
-            Err(error) if !is_demanded && says_nothing(&error) => {}
-            verified => {
-                verified.map_err(|error| context.forged(&request.header.issuer, &error))?;
-            }
-        }
+        let (is_demanded, skew) = (
+            application.provider.requests_signed,
+            application.terms.skew(),
+        );
+        let verified = asked.verify(&request, &application);
+        verified.map_err(|error| context.forged(&application, &error))?;
         // The client chooses the identity provider, so the application does not know its address.
         let must_name_us = is_demanded && !asked.by_client;
         let checked = context.check_header(&request.header, must_name_us, skew);
         checked.map_err(|says| malformed(&says))?;
         Ok((request, other_version, application))
     }
+}
+
+impl ReceivedRequest<'_> {
+    /// Whether this metadata has the key and the address of the request.
+    pub(super) fn fits(
+        &self,
+        request: &AuthnRequest,
+        application: &castor_metadata::Application,
+    ) -> bool {
+        self.verify(request, application).is_ok()
+            && consumer(&application.provider, request, self.by_client).is_ok()
+    }
+
+    fn verify(
+        &self,
+        request: &AuthnRequest,
+        application: &castor_metadata::Application,
+    ) -> Result<(), signature::Error> {
+        let certificates = &application.provider.signing;
+        let is_demanded = application.provider.requests_signed;
+        let sha1 = application.terms.signing.sha1;
+        let verified = match self.signature {
+            Some(signature) => signature.verify(certificates, sha1),
+            None if request.signed || is_demanded => verify(self.message, certificates, sha1),
+            None => Ok(()),
+        };
+        match verified {
+            // As good as none, which is enough here.
+            Err(error) if !is_demanded && says_nothing(&error) => Ok(()),
+            verified => verified,
+        }
+    }
+}
+
+/// The end of a sentence about a refusal.
+fn age_of_copy(fetched: Timestamp, now: Timestamp) -> String {
+    let age = match now.duration_since(fetched).as_mins().max(0) {
+        minutes @ ..120 => count_of(minutes, "minute", "minutes"),
+        minutes @ ..2880 => count_of(minutes / 60, "hour", "hours"),
+        minutes => count_of(minutes / 1440, "day", "days"),
+    };
+    format!("; the copy of its metadata was {age} old (fetched {fetched})")
 }
 
 /// The application that a message names, whatever else is wrong with it. Only for the record.
@@ -202,12 +236,16 @@ fn consumer<'p>(
 
 impl RequestContext<'_> {
     /// Records a message that its alleged sender did not write.
-    pub(super) fn forged(&self, entity_id: &str, why: &dyn Forged) -> LoginRefusal {
+    pub(super) fn forged(&self, application: &Application, why: &dyn Forged) -> LoginRefusal {
+        let entity_id = &application.provider.entity_id;
+        // The application may have changed its key or its address since.
+        let age = application.fetched.map(|at| age_of_copy(at, self.now()));
+        let says = format!("{why}{}", age.unwrap_or_default());
         self.audit_refusal(
             Action::SamlRequestFailed,
             None,
             format!("{entity_id}: {why}"),
-            Why::new(why.reason(), Some(entity_id)).saying(&why.to_string()),
+            Why::new(why.reason(), Some(entity_id)).saying(&says),
         );
         LoginRefusal::Untrusted
     }

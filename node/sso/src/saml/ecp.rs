@@ -69,13 +69,13 @@ impl Saml {
         let malformed = |error: xml::Error| context.fault(&malformed(&error), sender);
         let envelope = read(&body, &Limits::MESSAGE).map_err(malformed)?;
         let message = soap::message(&envelope).map_err(malformed)?;
-        self.meet_sender(context, message).await;
         let asked = ReceivedRequest {
             message,
             signature: None,
             relay_state: None,
             by_client: true,
         };
+        self.meet_sender(context, &asked).await;
         let checked = self.check(context, &asked);
         let Checked { answer, refused } =
             checked.map_err(|refused| context.fault(&refused, sender))?;

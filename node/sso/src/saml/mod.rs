@@ -74,6 +74,8 @@ pub struct SamlState {
     pub metadata_ends: Option<Timestamp>,
     /// When the publisher that has not answered for longest did so.
     pub metadata_fetched: Option<Timestamp>,
+    /// How many servers gave no metadata, or none that can be accepted, when this node tried last.
+    pub metadata_failing: usize,
 }
 
 impl Sso {
@@ -138,20 +140,13 @@ impl Saml {
 
     /// What an operator should look at.
     pub fn state(&self, now: Timestamp) -> SamlState {
-        let report = self.inner.providers.report(now);
-        let problems = report.iter().filter_map(|one| {
-            let (problem, entity_id) = (one.problem.as_ref()?, &one.entity_id);
-            Some(match entity_id {
-                Some(id) => format!("{id}: {problem}"),
-                None => problem.clone(),
-            })
-        });
-        let problems: Vec<String> = problems.collect();
+        let problems = self.inner.providers.problems(now);
         SamlState {
             problems: (!problems.is_empty()).then(|| problems.join("\n")),
             certificate_ends: self.inner.keys.load().ends(),
             metadata_ends: self.inner.providers.ends(),
             metadata_fetched: self.inner.providers.fetched(),
+            metadata_failing: self.inner.providers.failures().len(),
         }
     }
 

@@ -193,7 +193,7 @@ impl Saml {
         let is_proven = match verified {
             Err(error) if says_nothing(&error) => false,
             verified => {
-                verified.map_err(|error| context.forged(&request.header.issuer, &error))?;
+                verified.map_err(|error| context.forged(&application, &error))?;
                 true
             }
         };

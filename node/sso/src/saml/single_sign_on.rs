@@ -8,7 +8,7 @@ use axum::response::Response;
 use castor_saml::binding::{self, Kind, redirect::Received};
 use castor_saml::message::AuthnRequest;
 use castor_saml::metadata::Wish;
-use castor_saml::xml::{Element, Limits, read};
+use castor_saml::xml::{Limits, read};
 use http::StatusCode;
 
 use super::Saml;
@@ -58,7 +58,16 @@ pub(crate) async fn unsolicited(
     if let Ok(Some(entity_id)) = query.one("providerId")
         && saml.inner.providers.can_ask()
     {
-        saml.meet(&context, entity_id).await;
+        let wish = Wish {
+            url: query.one("shire").ok().flatten(),
+            ..Wish::default()
+        };
+        let fits = |known: &castor_metadata::Application| known.provider.consumer(wish).is_ok();
+        let (services, now) = (&context.sso.services, context.now());
+        saml.inner
+            .providers
+            .ask_for(services, entity_id, now, fits)
+            .await;
     }
     let sender = query.one("providerId").ok().flatten();
     saml.go_on(&context, saml.begin(&context, &query), sender)
@@ -123,32 +132,33 @@ impl Saml {
             Ok(root) => root,
             Err(error) => return context.malformed(&error.to_string(), &received.message),
         };
-        self.meet_sender(context, &root).await;
         let asked = ReceivedRequest {
             message: &root,
             signature: received.signature.as_ref(),
             relay_state: received.relay_state.as_deref(),
             by_client: false,
         };
+        self.meet_sender(context, &asked).await;
         let sender = sender(&received.message);
         self.go_on(context, self.check(context, &asked), sender.as_deref())
             .await
     }
 
     /// Looks for the metadata of the application that wrote a request, if the cluster has not met it yet.
-    pub(super) async fn meet_sender(&self, context: &RequestContext<'_>, message: &Element) {
-        if self.inner.providers.can_ask()
-            && let Ok(request) = AuthnRequest::read(message)
+    pub(super) async fn meet_sender(
+        &self,
+        context: &RequestContext<'_>,
+        asked: &ReceivedRequest<'_>,
+    ) {
+        let providers = &self.inner.providers;
+        if providers.can_ask()
+            && let Ok(request) = AuthnRequest::read(asked.message)
         {
-            self.meet(context, &request.header.issuer).await;
-        }
-    }
-
-    /// Looks for the metadata of an application that the cluster has not met yet.
-    async fn meet(&self, context: &RequestContext<'_>, entity_id: &str) {
-        let (services, now) = (&context.sso.services, context.now());
-        if self.inner.providers.find(services, entity_id, now).is_err() {
-            self.inner.providers.ask_for(services, entity_id, now).await;
+            let (services, now) = (&context.sso.services, context.now());
+            let fits = |known: &castor_metadata::Application| asked.fits(&request, known);
+            providers
+                .ask_for(services, &request.header.issuer, now, fits)
+                .await;
         }
     }
 
@@ -204,7 +214,7 @@ impl Saml {
             ..Wish::default()
         };
         let consumer = application.provider.consumer(wish);
-        let consumer = consumer.map_err(|error| context.forged(entity_id, &error))?;
+        let consumer = consumer.map_err(|error| context.forged(&application, &error))?;
         let relay_state = query.one("target")?.map(str::to_owned);
         if relay_state
             .as_ref()

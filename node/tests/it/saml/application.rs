@@ -96,6 +96,28 @@ impl Stage {
         Self::begin((&metadata(WIKI, ""), &fields), vec![], true).await
     }
 
+    /// Beside the wiki, shops have their metadata on loopback, signed by the key of this certificate.
+    pub(super) async fn fetching(place: &str, certificate: &str) -> Self {
+        let loopback = ("outbound.private_networks", "127.0.0.0/8");
+        let stage = Self::begin((&metadata(WIKI, ""), ""), vec![loopback], true).await;
+        let definition = serde_json::json!({
+            "@class": "org.apereo.cas.support.saml.services.SamlRegisteredService", "id": 91, "name": "Federation",
+            "serviceId": "https://shop.+", "metadataLocation": place, "metadataSignatureLocation": certificate,
+        });
+        let change = Change {
+            id: Id::new(castor_cluster::documents::SERVICE, "91"),
+            content: Some(definition.to_string()),
+            seen: Seen::Any,
+        };
+        let node = &stage.cluster.nodes[0];
+        let documents = node.documents.as_ref().unwrap();
+        documents.change(vec![change], "test").await.unwrap();
+        let is_there = || node.sso.services.by_id(91).is_some();
+        stage.cluster.until("the definition counts", is_there).await;
+        stage.refresh(&[stored_key()]);
+        stage
+    }
+
     async fn with(metadata: &str) -> Self {
         Self::of(metadata, "", vec![]).await
     }

@@ -1,12 +1,13 @@
 //! Metadata from servers on loopback that the test starts, on real nodes.
 
+mod downloads;
+mod queries;
 mod size;
 
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use castor_replication::driver::Cluster;
 use castor_saml::metadata::Validity;
 use jiff::SignedDuration;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -20,9 +21,9 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::copy::{Kept, Packed};
+use crate::copy::{Kept, Packed, Validators};
 use crate::tests::{OTHER_SIGNER, SIGNER, definition, entity, group, now, signed, snapshot};
-use castor_cluster::documents::SAML_METADATA;
+use castor_cluster::documents::{Change, SAML_METADATA};
 use castor_cluster::testing::{Node, Site, until};
 use castor_config::value::Value as _;
 use castor_config::{Config, Live};
@@ -33,13 +34,26 @@ const WIKI: &str = "https://wiki.example.org/saml";
 const SHOP: &str = "https://shop.example.org/saml";
 const OLD: &str = "https://old.example.org/";
 const NEW: &str = "https://new.example.org/";
+const MODIFIED: &str = "Fri, 25 Dec 2026 10:00:00 GMT";
 
 /// Answers with the pages that the test gives it, with and without TLS.
 struct Publisher {
     port: u16,
     authority: tempfile::NamedTempFile,
-    pages: Arc<Mutex<HashMap<String, (u16, String)>>>,
-    asked: Arc<Mutex<Vec<String>>>,
+    served: Arc<Served>,
+}
+
+#[derive(Default)]
+struct Served {
+    pages: Mutex<HashMap<String, (u16, String)>>,
+    /// The heads of all requests.
+    asked: Mutex<Vec<String>>,
+    /// The statuses of all answers.
+    answered: Mutex<Vec<u16>>,
+    /// Answers wait while a test holds it.
+    gate: tokio::sync::RwLock<()>,
+    /// Whether it knows validators and gzip.
+    is_thrifty: std::sync::OnceLock<()>,
 }
 
 impl Publisher {
@@ -51,21 +65,19 @@ impl Publisher {
         let this = Self {
             port: listener.local_addr().unwrap().port(),
             authority,
-            pages: Arc::default(),
-            asked: Arc::default(),
+            served: Arc::default(),
         };
-        let (pages, asked) = (Arc::clone(&this.pages), Arc::clone(&this.asked));
+        let served = Arc::clone(&this.served);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, pages) = (acceptor.clone(), Arc::clone(&pages));
-                let asked = Arc::clone(&asked);
+                let (acceptor, served) = (acceptor.clone(), Arc::clone(&served));
                 tokio::spawn(async move {
                     let mut first = [0];
                     let is_tls = stream.peek(&mut first).await.is_ok() && first == [22];
                     if !is_tls {
-                        serve(stream, &pages, &asked).await;
+                        serve(stream, &served).await;
                     } else if let Ok(stream) = acceptor.accept(stream).await {
-                        serve(stream, &pages, &asked).await;
+                        serve(stream, &served).await;
                     }
                 });
             }
@@ -82,7 +94,7 @@ impl Publisher {
     }
 
     fn answer(&self, path: &str, status: u16, text: impl Into<String>) {
-        let mut pages = self.pages.lock().unwrap();
+        let mut pages = self.served.pages.lock().unwrap();
         pages.insert(path.to_owned(), (status, text.into()));
     }
 
@@ -93,15 +105,15 @@ impl Publisher {
     }
 
     fn asked(&self) -> usize {
-        self.asked.lock().unwrap().len()
+        self.served.asked.lock().unwrap().len()
+    }
+
+    fn last_head(&self) -> String {
+        self.served.asked.lock().unwrap().last().unwrap().clone()
     }
 }
 
-async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
-    mut stream: S,
-    pages: &Mutex<HashMap<String, (u16, String)>>,
-    asked: &Mutex<Vec<String>>,
-) {
+async fn serve<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, served: &Served) {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         match stream.read_u8().await {
@@ -111,12 +123,24 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let head = String::from_utf8(head).unwrap();
     let path = head.split(' ').nth(1).unwrap().to_owned();
-    let page = pages.lock().unwrap().get(&path).cloned();
-    asked.lock().unwrap().push(path);
-    let (status, text) = page.unwrap_or((404, String::new()));
-    let length = text.len();
-    let answer = format!("HTTP/1.1 {status} x\r\nContent-Length: {length}\r\n\r\n{text}");
-    let _ = stream.write_all(answer.as_bytes()).await;
+    let page = served.pages.lock().unwrap().get(&path).cloned();
+    served.asked.lock().unwrap().push(head.clone());
+    drop(served.gate.read().await);
+    let (mut status, text) = page.unwrap_or((404, String::new()));
+    let (mut body, mut headers) = (text.into_bytes(), String::new());
+    if served.is_thrifty.get().is_some() {
+        let tag = format!("\"{}\"", blake3::hash(&body));
+        headers = format!("ETag: {tag}\r\nLast-Modified: {MODIFIED}\r\nContent-Encoding: gzip\r\n");
+        assert!(head.contains("accept-encoding: gzip"), "{head}");
+        body = download::tests::zip(&body);
+        if head.contains(&format!("if-none-match: {tag}")) {
+            (status, body) = (304, Vec::new());
+        }
+    }
+    served.answered.lock().unwrap().push(status);
+    let length = body.len();
+    let head = format!("HTTP/1.1 {status} x\r\n{headers}Content-Length: {length}\r\n\r\n");
+    let _ = stream.write_all(&[head.into_bytes(), body].concat()).await;
     let _ = stream.shutdown().await;
 }
 
@@ -160,13 +184,11 @@ impl Follower {
         let outbound = Outbound::new(Live::new(config), Trust::load(authority).unwrap(), metrics);
         let accept = Arc::new(|_: &[Change]| Ok(Vec::new()));
         node.documents.judge_by(SAML_METADATA, accept);
-        let cluster: &Cluster = &node.cluster;
-        let handle = cluster.handle().clone();
         let network = Network {
             outbound,
             documents: node.documents.clone(),
-            questions: Questions::new(handle.clone(), Some(Arc::clone(cluster.present()))),
-            node: handle.node().clone(),
+            questions: node.questions.clone(),
+            node: node.cluster.handle().node().clone(),
             fetches: Metrics::new(1).unwrap().saml_metadata_fetches,
         };
         Self {
@@ -193,11 +215,18 @@ impl Follower {
 
     /// Where the responses for an application go when somebody comes from there.
     async fn visit(&self, entity_id: &str, now: Timestamp) -> Result<String, String> {
-        let providers = &self.providers;
-        if providers.find(&self.services, entity_id, now).is_err() {
-            self.providers.ask_for(&self.services, entity_id, now).await;
-        }
+        let asking = self
+            .providers
+            .ask_for(&self.services, entity_id, now, |_| true);
+        asking.await;
         self.knows(entity_id, now)
+    }
+
+    /// Waits for what is fetched beside a sign-in, and reads it.
+    async fn settle(&self, now: Timestamp) {
+        let attempts = &self.providers.0.attempts;
+        until("all is fetched", || attempts.running().is_empty()).await;
+        self.providers.refresh(&self.services, now);
     }
 
     fn knows(&self, entity_id: &str, now: Timestamp) -> Result<String, String> {
@@ -226,118 +255,6 @@ fn signer(folder: &Path) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_counts_only_for_the_application_that_was_asked_for() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let place = publisher.plain_url("/entities/{0}");
-    let definitions = [definition(1, "https://.*", &place, signer(folder.path()))];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    publisher.answer_about(WIKI, 200, signed(entity(WIKI, NEW, 5), SIGNER));
-    assert_eq!(follower.visit(WIKI, now()).await.as_deref(), Ok(NEW));
-    // Somebody on the way has kept what the publisher signed before.
-    let former = signed(entity(WIKI, OLD, 4), SIGNER);
-    for name in 0..8 {
-        let other = format!("https://{name}.example.org/saml");
-        publisher.answer_about(&other, 200, former.clone());
-        assert!(follower.visit(&other, now()).await.is_err());
-    }
-    follower.look(now()).await;
-    assert_eq!(follower.knows(WIKI, now()).as_deref(), Ok(NEW));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_cause_few_questions() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let place = publisher.url("/entities/{0}");
-    let definitions = [definition(1, "https://.*", &place, json!({}))];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    publisher.answer_about(WIKI, 200, entity(WIKI, NEW, 5).text());
-    publisher.answer_about(SHOP, 200, entity(SHOP, NEW, 5).text());
-    let now = now();
-    assert!(follower.visit(WIKI, now).await.is_ok());
-    let providers = &follower.providers;
-    let provider = || {
-        providers
-            .find(&follower.services, WIKI, now)
-            .unwrap()
-            .provider
-    };
-    let before = provider();
-    assert!(follower.visit(SHOP, now).await.is_ok());
-    assert!(
-        Arc::ptr_eq(&before, &provider()),
-        "the other was read again"
-    );
-    for number in 0..200 {
-        let unknown = format!("https://{number}.example.org/");
-        assert!(follower.visit(&unknown, now).await.is_err());
-    }
-    assert!(publisher.asked() <= 60, "{}", publisher.asked());
-    let later = now + minutes(1);
-    let before = publisher.asked();
-    assert!(
-        follower
-            .visit("https://x.example.org/", later)
-            .await
-            .is_err()
-    );
-    assert_eq!(publisher.asked(), before + 1);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_application_that_left_its_federation_is_refused() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let [secure, plain] = [
-        publisher.url("/entities/{0}"),
-        publisher.plain_url("/entities/{0}"),
-    ];
-    let definitions = [
-        definition(1, WIKI, &secure, json!({})),
-        definition(2, SHOP, &plain, signer(folder.path())),
-    ];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    for id in [WIKI, SHOP] {
-        publisher.answer_about(id, 200, signed(entity(id, NEW, 5), SIGNER));
-        assert_eq!(follower.visit(id, now()).await.as_deref(), Ok(NEW));
-    }
-    let mut later = now() + minutes(61);
-    for id in [WIKI, SHOP] {
-        publisher.answer_about(id, 500, "");
-        follower.look(later).await;
-        let found = follower.visit(id, later).await;
-        assert_eq!(found.as_deref(), Ok(NEW), "the last copy goes on");
-        publisher.answer_about(id, 404, "");
-    }
-    later += minutes(61);
-    follower.look(later).await;
-    assert!(follower.visit(WIKI, later).await.is_err());
-    // Without TLS anybody on the way can say so.
-    assert_eq!(follower.visit(SHOP, later).await.as_deref(), Ok(NEW));
-    publisher.answer_about(WIKI, 200, entity(WIKI, OLD, 5).text());
-    later += minutes(2);
-    assert_eq!(follower.visit(WIKI, later).await.as_deref(), Ok(OLD));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_definition_of_an_application_is_asked_unless_it_excludes_it() {
-    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
-    let file = folder.path().join("own.xml");
-    std::fs::write(&file, group(&[SHOP], OLD, 5).text()).unwrap();
-    let place = format!("file:{}", file.display());
-    let without = json!({ "metadataCriteriaPattern": ".*shop.*" });
-    let definitions = [
-        definition(1, "https://.*", &place, json!({})),
-        definition(2, "https://.*", &publisher.url("/shops/{0}"), without),
-        definition(3, "https://.*", &publisher.url("/entities/{0}"), json!({})),
-    ];
-    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
-    follower.look(now()).await;
-    publisher.answer_about(WIKI, 200, entity(WIKI, NEW, 5).text());
-    assert_eq!(follower.visit(WIKI, now()).await.as_deref(), Ok(NEW));
-    assert_eq!(follower.visit(SHOP, now()).await.as_deref(), Ok(OLD));
-    assert_eq!(publisher.asked(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_signed_federation_is_followed_and_its_last_good_copy_goes_on() {
     let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
     let (place, terms) = (publisher.plain_url("/all.xml"), signer(folder.path()));
@@ -362,6 +279,7 @@ async fn a_signed_federation_is_followed_and_its_last_good_copy_goes_on() {
         (200, group(&[WIKI], NEW, 6).into_text()),
         (200, signed(group(&[WIKI], NEW, 6), OTHER_SIGNER)),
         (200, signed(group(&[WIKI], NEW, 4), SIGNER)),
+        (200, signed(group(&[WIKI], NEW, -1), SIGNER)),
     ] {
         publisher.answer("/all.xml", status, text);
         let before = publisher.asked();
@@ -371,6 +289,9 @@ async fn a_signed_federation_is_followed_and_its_last_good_copy_goes_on() {
         assert_eq!(follower.knows(WIKI, time).as_deref(), Ok(OLD), "{status}");
         let report = follower.report(time);
         assert!(report.contains("last copy"), "{report}");
+        // A server may have a hiccup, but a text that is refused stays so.
+        let problems = follower.providers.problems(time);
+        assert_eq!(problems.len(), usize::from(status == 200 || status == 404));
     }
     publisher.answer("/all.xml", 200, signed(group(&[WIKI], NEW, 6), SIGNER));
     time += minutes(2);
@@ -378,6 +299,7 @@ async fn a_signed_federation_is_followed_and_its_last_good_copy_goes_on() {
     assert_eq!(follower.knows(WIKI, time).as_deref(), Ok(NEW));
     let report = follower.report(time);
     assert!(!report.contains("last copy"), "{report}");
+    assert_eq!(follower.providers.problems(time), [""; 0]);
     assert!(report.contains("\"since\":\"2"), "{report}");
 
     // The publisher has a new key: what the old one signed is worth nothing.
@@ -411,6 +333,8 @@ async fn of_a_long_federation_every_node_has_an_extract() {
     let copy = Copy::all(&follower.node.documents.versions().read()).remove(0);
     let kept = copy.text(follower.node.documents.versions()).unwrap();
     assert!(kept.len() < 2000, "{}", kept.len());
+    let found = follower.providers.known(&follower.services, WIKI, time);
+    assert!(found.unwrap().is_verified);
 
     for (days, signer) in [(6, OTHER_SIGNER), (4, SIGNER)] {
         publisher.answer("/all.xml", 200, long(NEW, days, signer));
@@ -519,7 +443,7 @@ async fn applications_stay_while_a_new_copy_is_on_its_way() {
         validity: Validity::default(),
         extract: None,
     };
-    let (copy, contents) = Copy::pack((feed.key(), &url), kept, now());
+    let (copy, contents) = Copy::pack((feed.key(), &url), kept, Validators::default(), now());
     let documents = &follower.node.documents;
     let changes = copy.replace(contents, &documents.versions().read());
     // The other order is possible when a node asks for what it lacks.

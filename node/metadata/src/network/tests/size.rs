@@ -1,6 +1,6 @@
 //! How much time and memory a federation with 12,000 entities takes, from its publisher to the applications.
 //!
-//! `cargo test -p castor-metadata --release network::tests::size -- --ignored --nocapture`
+//! `make bench-federation` runs it.
 
 use std::fs::File;
 use std::path::Path;
@@ -13,6 +13,7 @@ use castor_saml::xml::{Draft, Namespace, Writer};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::*;
+use crate::entity::Entity;
 
 /// Memory is counted as in the program.
 #[global_allocator]
@@ -140,6 +141,15 @@ fn memory(name: &str) -> i64 {
     number.parse::<i64>().unwrap() / 1024
 }
 
+/// `VmRSS` after three seconds. The allocator gives memory back after a second, when it is next at work.
+async fn settled_memory() -> i64 {
+    for _ in 0..6 {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        drop(std::hint::black_box(vec![1_u8; 1 << 20]));
+    }
+    memory("VmRSS")
+}
+
 fn processor_ms() -> i64 {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec * 1000 + time.tv_nsec / 1_000_000
@@ -163,7 +173,9 @@ async fn a_large_federation_takes_little_time_and_memory() {
     node.is_ready().await;
     let follower = Follower::new(node, None, Some(LOOPBACK));
     follower.services.replace(snapshot(&definitions));
-    let before = memory("VmRSS");
+    // As `castor serve` does.
+    rustix::thread::disable_transparent_huge_pages(true).unwrap();
+    let (before, mut figures) = (memory("VmRSS"), Vec::new());
     for time in [now(), now() + minutes(61)] {
         // Forgets the peak so far.
         std::fs::write("/proc/self/clear_refs", "5").unwrap();
@@ -172,21 +184,35 @@ async fn a_large_federation_takes_little_time_and_memory() {
         let fetched = processor_ms();
         follower.providers.refresh(&follower.services, time);
         let read = processor_ms();
+        let most = memory("VmHWM") - before;
+        follower
+            .providers
+            .0
+            .known
+            .load()
+            .values()
+            .for_each(|state| {
+                let entities = state.entities.values().flatten();
+                assert_eq!(entities.flat_map(Entity::provider).count(), SERVICES);
+            });
+        let lookup_us = (processor_ms() - read) * 1000 / SERVICES as i64;
+        let kept = settled_memory().await - before;
         println!(
-            "{} ms to fetch it, {} ms to read it on each node, {} MiB at most, {} MiB afterwards",
+            "{} ms to fetch it, {} ms to read it on each node, {most} MiB at most, {kept} MiB afterwards, \
+             {lookup_us} µs for a service that is not in the cache",
             fetched - start,
             read - fetched,
-            memory("VmHWM") - before,
-            memory("VmRSS") - before,
         );
-        let report = follower.report(time);
-        assert_eq!(
-            report.matches("entity_id").count(),
-            SERVICES,
-            "{report:.500}"
-        );
+        figures.push((read - start, most, kept));
     }
     let copies = Copy::all(&follower.node.documents.versions().read());
     let text = copies[0].text(follower.node.documents.versions()).unwrap();
-    println!("{} MB are kept, before compression", text.len() / 1_000_000);
+    let packed = copies[0]
+        .packed(follower.node.documents.versions())
+        .unwrap();
+    let [text, packed] = [text, packed].map(|bytes| bytes.len() / 1_000);
+    println!("the extract has {text} kB, and {packed} kB compressed");
+    for (ms, most, kept) in figures {
+        assert!(ms <= 3_000 && most <= 150 && kept <= 20);
+    }
 }
