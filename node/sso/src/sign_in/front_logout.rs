@@ -56,6 +56,9 @@ struct Round {
     partial: bool,
     /// Some applications do not know it.
     untold: bool,
+    /// All that are not on this round have confirmed the logout.
+    #[serde(default)]
+    confirmed: bool,
     /// Names of the applications where the browser has been.
     visited: Vec<String>,
 }
@@ -63,7 +66,12 @@ struct Round {
 impl RequestContext<'_> {
     /// Answers a logout: the browser tells applications, and ends at `last` or on a page of Castor.
     pub(crate) async fn leave(&self, mut outcome: Outcome, last: Option<Last>) -> Response {
+        // Programs, and browsers that go elsewhere, read no page, and so need not wait for its text.
+        let accepted = self.headers.get(http::header::ACCEPT);
+        let is_read = accepted.is_some_and(|kinds| kinds.as_bytes().starts_with(b"text/html"));
+        let receipt = std::mem::take(&mut outcome.receipt);
         let mut round = Round {
+            confirmed: receipt.is_given(is_read && last.is_none()).await,
             last,
             partial: outcome.partial,
             untold: outcome.untold,
@@ -81,7 +89,10 @@ impl RequestContext<'_> {
         }
         // The page tells the others by pictures, and then goes on.
         match &round.last {
-            _ if is_over => self.signed_out(outcome, None),
+            _ if is_over => {
+                outcome.confirmed = round.confirmed;
+                self.signed_out(outcome, None)
+            }
             Some(Last::Url(url)) if round.left.is_empty() => {
                 self.signed_out(outcome, Some(url.clone()))
             }
@@ -150,7 +161,11 @@ impl RequestContext<'_> {
         }
         let mut response = match self.last_stop(&round) {
             Some(stop) => self.go_to(stop),
-            None => self.signed_out(Outcome::ended(round.partial, round.visited), None),
+            None => {
+                let mut outcome = Outcome::ended(round.partial, round.visited);
+                outcome.confirmed = round.confirmed && !round.untold;
+                self.signed_out(outcome, None)
+            }
         };
         let mut ids = cookies::values(self.headers, cookies::ROUND);
         let remove = self.sso.cookies().remove_round();

@@ -1,8 +1,8 @@
 //! Ends sessions, for every protocol, and shows which applications were told.
 //!
 //! A session has ended when all connected nodes know, or after one second. No ticket of the session is valid on them
-//! after that. Applications get their logout requests at the same time, and nobody waits for them; the page carries the
-//! front-channel requests.
+//! after that. Applications get their logout requests at the same time, and the page carries the front-channel requests.
+//! It says that all applications know only if they have said so, and waits a moment for that.
 
 use axum::response::Response;
 use castor_proto::seal::Purpose;
@@ -12,7 +12,7 @@ use http::{HeaderValue, StatusCode};
 
 use super::front_logout::Last;
 use super::request::{RequestContext, set_cookie};
-use crate::slo::{By, ForBrowser, FrontNotice, Reason, SessionEnd};
+use crate::slo::{By, ForBrowser, FrontNotice, Reason, Receipt, SessionEnd};
 use castor_cluster::tickets::{Found, TicketError};
 use castor_ops::audit::Action;
 use castor_web::cookies::{self, Presented};
@@ -35,6 +35,9 @@ pub(crate) struct Outcome {
     pub(crate) partial: bool,
     /// There are applications that nobody can tell.
     pub(crate) untold: bool,
+    pub(crate) receipt: Receipt,
+    /// Every application has confirmed the logout.
+    pub(crate) confirmed: bool,
     pub(crate) front: Vec<FrontNotice>,
     /// Names of applications where the browser has been to sign out.
     pub(crate) visited: Vec<String>,
@@ -126,6 +129,8 @@ impl RequestContext<'_> {
             had_session: ended.existed,
             partial,
             untold: left.untold,
+            receipt: left.receipt,
+            confirmed: false,
             front: left.front,
             visited: Vec::new(),
         })
@@ -230,6 +235,7 @@ impl RequestContext<'_> {
         let page = Page::SignedOut(Box::new(SignedOutPage {
             had_session: outcome.had_session,
             partial: outcome.partial,
+            confirmed: outcome.confirmed,
             applications: told.collect(),
             visited: outcome.visited,
             continue_url,

@@ -7,7 +7,7 @@ use castor_proto::delta::ServiceKey;
 use castor_proto::ids::WallMs;
 use castor_proto::limits::SERVICES_MAX;
 use http::StatusCode;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 
 use super::answer::{ANSWER_MAX, refusal};
@@ -60,6 +60,8 @@ pub(super) struct Job {
     failed: Vec<Untold>,
     /// Returned when every known application has been told or given up.
     place: Option<(OwnedSemaphorePermit, Waiting)>,
+    /// Learns whether the first attempt has told everybody.
+    receipt: Option<oneshot::Sender<bool>>,
 }
 
 /// Counts as waiting until it is dropped.
@@ -190,6 +192,14 @@ impl Job {
             browser,
             failed: plan.unreachable.iter().map(Untold::by_no_browser).collect(),
             place: Some((place, waiting)),
+            receipt: None,
+        }
+    }
+
+    pub(super) fn with_receipt(self, receipt: oneshot::Sender<bool>) -> Self {
+        Self {
+            receipt: Some(receipt),
+            ..self
         }
     }
 
@@ -277,6 +287,9 @@ impl Job {
         for attempt in 0..=retries {
             self.write_again(attempt == retries);
             self.attempt(attempt == retries).await;
+            if let Some(receipt) = self.receipt.take() {
+                let _ = receipt.send(self.left.is_empty() && self.failed.is_empty());
+            }
             self.note().await;
             if self.left.is_empty() && self.later.is_empty() {
                 break;

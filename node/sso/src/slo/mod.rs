@@ -23,9 +23,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_proto::delta::{ServiceKey, ServiceUse};
+use castor_proto::limits::SERVICES_MAX;
 use castor_proto::ticket::{Principal, TicketKey};
 use jiff::Timestamp;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use castor_cluster::tickets::{Tickets, Untold, Visited};
 use castor_config::clock;
@@ -51,6 +52,9 @@ const AGAIN_MAX: usize = 4096;
 
 /// How long a logout waits at most to learn which URLs a node may call.
 const LOOK_UP: Duration = Duration::from_secs(1);
+
+/// How long the page after a logout waits at most for the answers of the applications. People hardly notice it.
+const RECEIPT_WAIT: Duration = Duration::from_millis(300);
 
 /// Why a session ended; label of the metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +148,9 @@ pub enum Carrier {
 /// Why there is no letter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NoLetter {
-    /// The application knows already.
+    /// The application has asked for the logout itself.
+    Knows,
+    /// The application wants none.
     NotNeeded,
     /// The application takes no logout requests.
     NoAddress,
@@ -202,6 +208,33 @@ pub struct ForBrowser {
     pub front: Vec<FrontNotice>,
     /// Whether there are applications that nobody can tell.
     pub untold: bool,
+    /// Whether all applications know of the end, but those to which the browser goes itself.
+    pub receipt: Receipt,
+}
+
+/// Says whether all applications have taken their logout requests.
+#[derive(Debug, Default)]
+pub enum Receipt {
+    /// Some get none, or nobody will learn it.
+    #[default]
+    Never,
+    /// None needs one.
+    Needless,
+    /// This node is sending them.
+    Awaited(oneshot::Receiver<bool>),
+}
+
+impl Receipt {
+    /// Whether they have. Waits a moment for their answers, if `may_wait`.
+    pub async fn is_given(self, may_wait: bool) -> bool {
+        match self {
+            Self::Awaited(answer) if may_wait => {
+                tokio::time::timeout(RECEIPT_WAIT, answer).await == Ok(Ok(true))
+            }
+            Self::Never | Self::Awaited(_) => false,
+            Self::Needless => true,
+        }
+    }
 }
 
 /// Sends logout requests; cheap to clone.
@@ -255,7 +288,7 @@ impl Shared {
                 rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('#'))
             };
             if end.asked_by.as_ref().is_some_and(is_it) {
-                return Err(NoLetter::NotNeeded);
+                return Err(NoLetter::Knows);
             }
             let unknown = || NoLetter::NotNow("the user is not known".to_owned());
             let visit = ApplicationVisit {
@@ -335,18 +368,34 @@ impl Slo {
     pub async fn tell_with_browser(&self, end: SessionEnd) -> ForBrowser {
         let shared = &self.shared;
         let Some(place) = self.place_for(&end) else {
-            return ForBrowser::default();
+            let needs_none = end.visited.is_empty() && !end.partial;
+            return ForBrowser {
+                receipt: if needs_none {
+                    Receipt::Needless
+                } else {
+                    Receipt::Never
+                },
+                ..ForBrowser::default()
+            };
         };
         let mut plan = shared.plan(&end, &end.visited);
         shared.hand_over(&mut plan).await;
+        let knows_all = !end.partial && end.visited.len() < SERVICES_MAX;
+        let (receipt, awaited) = oneshot::channel();
         let answer = ForBrowser {
             front: shared.front_notices(&end, &plan),
             untold: plan.untold,
+            receipt: match plan.all_answer() && knows_all {
+                true if plan.back.is_empty() => Receipt::Needless,
+                true => Receipt::Awaited(awaited),
+                false => Receipt::Never,
+            },
         };
         for _ in &plan.front {
             shared.parts.metrics.count("front", "offered");
         }
-        tokio::spawn(Job::new(Arc::clone(shared), end, plan, (place, true)).run());
+        let job = Job::new(Arc::clone(shared), end, plan, (place, true));
+        tokio::spawn(job.with_receipt(receipt).run());
         answer
     }
 

@@ -13,6 +13,9 @@ use castor_services::definition::{LogoutType, RegisteredService};
 use castor_services::url::without_session;
 use castor_web::headers;
 
+/// How the addresses of the console and of the account page begin. They end with the session.
+const OWN_SITES: &str = "castor://";
+
 /// A logout request to one URL of an application.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Notice {
@@ -53,6 +56,8 @@ pub(super) struct Plan {
     pub(super) later: Vec<Unwritten>,
     /// Whether an application keeps its session because it cannot be told.
     pub(super) untold: bool,
+    /// Whether an application keeps its session because it wants no request, or has no definition.
+    left_out: bool,
 }
 
 impl Plan {
@@ -70,6 +75,7 @@ impl Plan {
             let service = service.filter(|service| service.access.is_enabled());
             let logout_type = service.as_ref().map(|service| service.logout_type);
             if matches!(logout_type, Some(LogoutType::None) | None) {
+                plan.left_out |= !used.url.starts_with(OWN_SITES);
                 plan.nobody.push((*key, used.stamp));
                 continue;
             }
@@ -119,6 +125,15 @@ impl Plan {
 }
 
 impl Plan {
+    /// Whether every application that needs a request gets one to which it answers. Nothing says what became of pictures and frames.
+    pub(super) fn all_answer(&self) -> bool {
+        let answers = |notice: &Notice| {
+            let carrier = notice.letter.as_ref().map(|letter| &letter.carrier);
+            matches!(carrier, Some(Carrier::Browser(_)))
+        };
+        !self.untold && !self.left_out && self.front.iter().all(answers)
+    }
+
     /// An application that does not speak CAS.
     fn add(
         &mut self,
@@ -127,9 +142,10 @@ impl Plan {
         letter: Result<Letter, NoLetter>,
     ) {
         self.untold |= matches!(letter, Err(NoLetter::NoAddress | NoLetter::NotNow(_)));
+        self.left_out |= letter == Err(NoLetter::NotNeeded);
         let letter = match letter {
             Ok(letter) => letter,
-            Err(NoLetter::NotNeeded | NoLetter::NoAddress) => {
+            Err(NoLetter::Knows | NoLetter::NotNeeded | NoLetter::NoAddress) => {
                 self.nobody.push((key, used.stamp));
                 return;
             }

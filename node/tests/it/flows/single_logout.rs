@@ -609,3 +609,38 @@ async fn what_nobody_remembers_is_not_called_told() {
     let recorded = || cluster.audit(0).iter().any(says);
     cluster.until("recorded", recorded).await;
 }
+
+#[tokio::test]
+async fn the_page_doubts_only_if_an_application_has_not_confirmed_the_logout() {
+    let cluster = cluster(1, Vec::new()).await;
+    let router = &cluster.nodes[0].router;
+    let is_confirmed = async |path: Option<&str>, status: u16| {
+        let application = Application::start().await;
+        application.will_answer(&[status]);
+        let mut browser = Browser::new().with("accept", "text/html,*/*;q=0.8");
+        browser.sign_in(router, &login("castor://account")).await;
+        if let Some(path) = path {
+            browser.get(router, &login(&application.url(path))).await;
+        }
+        let page = browser.get(router, "/cas/logout").await.body;
+        let is_confirmed = page.contains("All applications that you used");
+        assert_ne!(is_confirmed, page.contains("may not know yet"), "{page}");
+        is_confirmed
+    };
+    assert!(is_confirmed(None, 200).await);
+    // On a busy machine an answer can come too late for the page.
+    let mut seen = false;
+    for _ in 0..5 {
+        seen = seen || is_confirmed(Some("/"), 200).await;
+    }
+    assert!(seen);
+    for (path, status) in [
+        ("/", 302),
+        ("/", 503),
+        ("/", 0),
+        ("/quiet", 200),
+        ("/front", 200),
+    ] {
+        assert!(!is_confirmed(Some(path), status).await, "{path} {status}");
+    }
+}

@@ -166,6 +166,24 @@ async fn a_single_claim_is_shown_like_those_of_a_scope() {
 }
 
 #[tokio::test]
+async fn a_browser_without_cookies_is_told_why_it_sees_the_login_page_again() {
+    let stage = stage().await;
+    let (router, says) = (stage.router(0), "allow cookies for this site");
+    let mut jane = Browser::new();
+    let first = jane.get(router, &request(DIARY, &[])).await;
+    let login = first.header("location");
+    assert!(!jane.get(router, login).await.body.contains(says));
+    let answer = jane.sign_in(router, login).await;
+    let mut forgetful = Browser::new();
+    let again = forgetful.get(router, answer.header("location")).await;
+    assert!(again.body.contains(says), "{}", again.body);
+    assert!(again.body.contains("name=\"password\""));
+    let question = follow(&mut jane, &[router], answer).await;
+    let again = stage.reply(&mut forgetful, &question, "proceed").await;
+    assert!(again.body.contains(says), "{}", again.body);
+}
+
+#[tokio::test]
 async fn without_an_answer_a_passive_request_brings_an_error() {
     let stage = stage().await;
     let mut jane = Browser::new();

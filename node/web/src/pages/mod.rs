@@ -53,6 +53,8 @@ pub enum Failure {
     Changed,
     /// Too many codes of the second factor were wrong.
     Factor,
+    /// The browser has not sent back a cookie that it got a moment ago.
+    Cookies,
 }
 
 /// The problem with an account, for a person who has proved that it is theirs.
@@ -100,6 +102,7 @@ impl Failure {
             Self::Account(state) => state.key(),
             Self::Changed => "failed_changed",
             Self::Factor => "failed_factor",
+            Self::Cookies => "failed_cookies",
         }
     }
 
@@ -117,6 +120,8 @@ impl Failure {
             Self::Credentials | Self::Account(_) | Self::Changed | Self::Factor => {
                 StatusCode::UNAUTHORIZED
             }
+            // The same as for everybody else without a session.
+            Self::Cookies => StatusCode::OK,
             Self::Origin => StatusCode::FORBIDDEN,
             Self::Throttled { .. } => StatusCode::LOCKED,
             Self::Missing | Self::Form | Self::Expired => StatusCode::BAD_REQUEST,

@@ -16,6 +16,8 @@ pub struct SignedOutPage {
     pub had_session: bool,
     /// Whether some nodes have not confirmed the end of the session yet.
     pub partial: bool,
+    /// Whether every application has confirmed it.
+    pub confirmed: bool,
     /// Applications that get a front-channel logout request.
     pub applications: Vec<ToldByBrowser>,
     /// Names of applications where the browser has been to sign out.
@@ -40,6 +42,7 @@ impl SignedOutPage {
         context! {
             had_session => self.had_session,
             partial => self.partial,
+            confirmed => self.confirmed,
             applications => Value::from(Serde(&self.applications)),
             visited => Value::from(Serde(&self.visited)),
             continue_url => self.continue_url.as_deref(),
@@ -61,6 +64,7 @@ pub(super) fn rehearse(render: impl Fn(&Page) -> Result<String, WebError>) -> Re
     let full = render(&Page::SignedOut(Box::new(SignedOutPage {
         had_session: true,
         partial: false,
+        confirmed: true,
         applications: vec![ToldByBrowser {
             name: "App".into(),
             url: url.into(),

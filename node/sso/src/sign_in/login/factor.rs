@@ -68,7 +68,8 @@ impl RequestContext<'_> {
             Ok(None) => {
                 // The form may have been sent twice, or the user has signed in in another window.
                 let meanwhile = self.signed_in_meanwhile(asked, "").await;
-                return meanwhile.unwrap_or_else(|| self.form(asked, Some(Failure::Expired), ""));
+                let failure = self.why_no_attempt();
+                return meanwhile.unwrap_or_else(|| self.form(asked, Some(failure), ""));
             }
             Err(error) => return self.ticket_error(error),
         };
@@ -149,6 +150,14 @@ impl RequestContext<'_> {
                     .lacking(registered, &self.seen_from_here(person))
                     .is_empty()
         })
+    }
+
+    /// What the login page says to a browser without an attempt.
+    fn why_no_attempt(&self) -> Failure {
+        match self.headers.contains_key(http::header::COOKIE) {
+            true => Failure::Expired,
+            false => Failure::Cookies,
+        }
     }
 
     /// The session to which an attempt adds a factor, if it is there and still good enough.

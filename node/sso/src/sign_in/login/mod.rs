@@ -36,6 +36,9 @@ use castor_web::pages::{AccountState, ErrorKind, Failure, LoginPage, Page, Servi
 use castor_web::proof;
 use warn::Consent;
 
+/// Parameter of the address to which a browser is sent together with the cookie of its session.
+const SIGNED_IN: &str = "signed_in";
+
 /// The checked parameters of a login request.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LoginRequest {
@@ -43,6 +46,8 @@ pub(crate) struct LoginRequest {
     flow: FlowState,
     gateway: bool,
     target: Option<Target>,
+    /// Whether the browser got the cookie of a session a moment ago.
+    was_signed_in: bool,
 }
 
 impl LoginRequest {
@@ -85,7 +90,10 @@ fn asked_by_query(
         fields: Fields::default(),
     };
     let gateway = query.has("gateway");
-    context.asked(flow, gateway)
+    Ok(LoginRequest {
+        was_signed_in: query.has(SIGNED_IN),
+        ..context.asked(flow, gateway)?
+    })
 }
 
 /// The service in a query or form, and whether it came as `TARGET`, the name in SAML 1.1.
@@ -108,8 +116,7 @@ impl RequestContext<'_> {
         let Some(found) = protocols.find_map(|protocol| protocol.target(self, &flow)) else {
             return Ok(LoginRequest {
                 flow,
-                gateway: false,
-                target: None,
+                ..LoginRequest::default()
             });
         };
         let mut target = found?;
@@ -137,6 +144,7 @@ impl RequestContext<'_> {
             gateway: gateway && !flow.renew,
             target: Some(target),
             flow,
+            was_signed_in: false,
         })
     }
 
@@ -179,10 +187,16 @@ impl RequestContext<'_> {
     pub(crate) async fn by_cookie(&self, asked: &LoginRequest, consent: Consent) -> Response {
         let presented = self.presented();
         let (found, remove_cookie) = self.session_of(&presented).await;
+        // Only people with a session see the pages that lead on.
+        let was_signed_in = asked.was_signed_in || matches!(consent, Consent::Given(_));
+        let expects_cookie = was_signed_in && !asked.gateway;
         let mut response = match found {
             Some(session) => {
                 self.with_session(asked, &session, &presented, consent)
                     .await
+            }
+            None if presented == Presented::None && expects_cookie => {
+                self.form(asked, Some(Failure::Cookies), "")
             }
             None => self.without_session(asked),
         };

@@ -11,7 +11,7 @@
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 
-use super::{LoginRequest, action, service_info};
+use super::{LoginRequest, SIGNED_IN, action, service_info};
 use crate::consents::{Disclosure, LASTING};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{NoTicket, Target};
@@ -89,7 +89,8 @@ impl RequestContext<'_> {
     /// send the password again.
     pub(super) fn to_question(&self, asked: &LoginRequest, target: &Target) -> Response {
         let changed = target.onward.after_password(self);
-        self.redirect(&self.login_page(changed.as_ref().unwrap_or(&asked.flow)))
+        let page = self.login_page(changed.as_ref().unwrap_or(&asked.flow));
+        self.redirect(&format!("{page}&{SIGNED_IN}=true"))
     }
 
     /// The login page for these parameters.
