@@ -1,9 +1,11 @@
 //! `castor throttle list|clear`.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 
 use super::client::{Client, NodeArgs, encode, read_answer};
-use super::table::{self, Column, cell};
+use super::table::{self, Column, cell, harmless};
 use super::{Done, Failure, print, print_json, say};
 use castor_api::throttles::{Cleared, Throttle, Throttles};
 
@@ -20,7 +22,8 @@ enum ThrottleCommand {
     /// Lists the users and addresses that are throttled, the latest failure first.
     ///
     /// Names that no users file or directory has are shown as `-` and not stored, because people
-    /// sometimes type their password into that field. `--user` finds them all the same.
+    /// sometimes type their password into that field. `--user` finds them all the same. With `client` under BY,
+    /// USER is the client id of an application with a wrong secret. `device` stands for wrong codes of devices.
     #[command(
         after_help = "Examples:\n  castor throttle list\n  castor throttle list --all --user jane\n  \
         castor throttle list --address 192.0.2.7 --json"
@@ -63,7 +66,7 @@ enum ThrottleCommand {
 /// Who; all that is given must hold.
 #[derive(Clone, Debug, Args)]
 struct WhoArgs {
-    /// Name of the user.
+    /// Name of the user, or client id of the application.
     #[arg(long)]
     user: Option<String>,
     /// Address that the failed sign-ins came from. All IPv6 addresses of one /64 count as the same.
@@ -130,6 +133,13 @@ const COLUMNS: [Column<Throttle>; 7] = [
 
 fn list(found: &Throttles) -> Done {
     print(&table::of(&COLUMNS, &found.throttles))?;
+    let clients = found.throttles.iter().filter(|one| one.by == "client");
+    let clients: BTreeSet<_> = clients.filter_map(|one| one.user.as_deref()).collect();
+    for client in clients.into_iter().map(harmless) {
+        say(&format!(
+            "{client} is an application, and its secret was wrong: compare it with castor oidc show {client}"
+        ));
+    }
     if found.more {
         say("there are more; narrow the search or raise --limit");
     }

@@ -270,6 +270,8 @@ mod tests {
             "ssl_certificate     \"/d w/f.pem\";",
             "proxy_pass http://castor;",
             "location /idp/ {",
+            "limit_req_zone $binary_remote_addr zone=castor_devices:1m rate=2r/s;",
+            "location = /cas/oidc/deviceAuthorization {\n      limit_req zone=castor_devices ",
         ] {
             assert!(text.contains(line), "{line} is not in\n{text}");
         }

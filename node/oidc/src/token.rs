@@ -38,8 +38,8 @@ pub enum Error {
     /// Nobody knows the client, or it has not proved who it is.
     #[error("the client is unknown, or its proof is wrong")]
     Client,
-    /// Too many wrong secrets came from this address. The number is that of the seconds to wait.
-    #[error("too many wrong secrets came from this address; try again in {0} s")]
+    /// Too many wrong secrets or new devices came from this address. The number is that of the seconds to wait.
+    #[error("too many wrong secrets or new devices came from this address; try again in {0} s")]
     Throttled(u64),
     /// The code or token is unknown, used up, expired, or belongs to another client or address.
     #[error("the code or token is not valid, or not for this client and redirect_uri")]

@@ -12,7 +12,7 @@ use castor_proto::failures::FailureKey;
 /// Takes the place of eight bytes that are zero in every other counter: the first ones of IPv4, the last ones of IPv6.
 const MARK: [u8; 8] = *b"\0client\0";
 /// What stands for the codes of all devices in place of a client id.
-const DEVICES: &str = "codes of devices";
+pub(super) const DEVICES: &str = "codes of devices";
 
 impl Throttle {
     /// Counts the secret that an application has shown. The answer may say whether it was right only if it is not refused here.
@@ -52,12 +52,7 @@ impl Throttle {
     ) -> Result<(), Throttled> {
         let config = self.0.config.load_full();
         let limits = &config.authn.throttle;
-        let is_shared = |address: &IpAddr| {
-            let mut ranges = limits.shared_addresses.iter();
-            ranges.any(|range| range.contains(*address))
-        };
-        let counts = |address: &IpAddr| limits.enabled && !is_shared(address);
-        let Some(address) = address.filter(counts) else {
+        let Some(address) = address.filter(|address| counts_alone(limits, *address)) else {
             return Ok(());
         };
         let keys = self.client_keys(DEVICES, address);
@@ -87,6 +82,12 @@ impl Throttle {
             address: None,
         }
     }
+}
+
+/// Whether something counts against an address without a name.
+pub(super) fn counts_alone(limits: &AuthnThrottle, address: IpAddr) -> bool {
+    let mut shared = limits.shared_addresses.iter();
+    limits.enabled && !shared.any(|range| range.contains(address))
 }
 
 fn mark(address: [u8; 16]) -> [u8; 16] {

@@ -11,7 +11,7 @@ use castor_proto::ids::WallMs;
 use castor_replication::driver::RequestError;
 use castor_replication::engine::Tally;
 
-use super::clients::unmarked;
+use super::clients::{DEVICES, unmarked};
 use super::names::{is_mask, masked};
 use super::{By, CODES, Purpose, Throttle, UNKNOWN, digest, rule_of};
 
@@ -31,6 +31,8 @@ pub struct Which {
     pub address: Option<String>,
     /// Only counters that refuse sign-ins now.
     pub refusing: bool,
+    /// The client ids of all applications, which name their counters.
+    pub clients: Vec<String>,
 }
 
 /// The failures of one user from one address, or of one address.
@@ -40,7 +42,7 @@ pub struct Counted {
     pub handle: String,
     /// What is counted.
     pub by: By,
-    /// The user name, if it is known.
+    /// The user name or the client id, if it is known.
     pub user: Option<String>,
     /// The address, or the network that it belongs to; `-` if it is not known or does not matter.
     pub address: String,
@@ -80,8 +82,13 @@ impl Throttle {
         // An operator may have the mask of a name from the audit record.
         let mask = which.user.as_deref().filter(|user| is_mask(user));
         let tallies = self.0.handle.store().failures().all(since);
+        let ring = self.0.handle.keyring();
+        let devices: Vec<_> = ring.iter().map(|key| Some(digest(key, DEVICES))).collect();
         let counted = tallies.into_iter().map(|(key, tally)| {
-            let by = By::of(&key);
+            let by = match By::of(&key) {
+                By::Client if devices.contains(&key.user) => By::Device,
+                by => by,
+            };
             let until = rule_of(limits, by).until(&tally, now);
             let mut counted = self.describe(key, by, &tally, until, &names);
             if let (Some(mask), Some(user)) = (mask, &key.user) {
@@ -144,6 +151,7 @@ impl Throttle {
             // The operator who asks for a name knows it already.
             Some(name) => enter(name),
             None => {
+                which.clients.iter().for_each(|client| enter(client));
                 for handler in &self.0.people {
                     handler.visit_names(&mut enter);
                 }

@@ -15,6 +15,7 @@
 //! one address and for each address, to the number that may fail.
 
 mod clients;
+mod devices;
 mod list;
 mod names;
 mod rule;
@@ -53,6 +54,8 @@ pub enum By {
     Code,
     /// The secret of an application, from this address.
     Client,
+    /// Devices from this address: wrong codes of them, or how many begin.
+    Device,
 }
 
 impl By {
@@ -63,6 +66,7 @@ impl By {
             Self::Address => "address",
             Self::Code => "code",
             Self::Client => "client",
+            Self::Device => "device",
         }
     }
 
@@ -90,6 +94,7 @@ struct Inner {
     config: Live,
     people: InForce<dyn Authenticator>,
     names: names::Names,
+    begun: devices::Begun,
     under_way: Mutex<UnderWay>,
     refused: IntCounterVec,
     /// Failures that could not be counted.
@@ -147,12 +152,12 @@ impl Throttle {
                 "castor_authn_throttled_total",
                 "Sign-ins refused without a look at the password or code, by what was counted (user: \
                  the user from this address; address; code: the codes of a person; client: the secret of an \
-                 application from this address).",
+                 application from this address; device: devices that begin from this address).",
             ),
             &["by"],
         )?;
         metrics.register(Box::new(refused.clone()))?;
-        for by in [By::User, By::Address, By::Code, By::Client] {
+        for by in [By::User, By::Address, By::Code, By::Client, By::Device] {
             refused.with_label_values(&[by.as_str()]);
         }
         let lost = IntCounter::new(
@@ -166,6 +171,7 @@ impl Throttle {
             config,
             people: people.into(),
             names: names::Names::new(),
+            begun: devices::Begun::new(),
             under_way: Mutex::default(),
             refused,
             lost,
@@ -349,10 +355,10 @@ fn rule_of(limits: &AuthnThrottle, by: By) -> Rule {
         By::User => limits.user_failures,
         By::Address => limits.address_failures,
         By::Code => WRONG_CODES,
-        By::Client => WRONG_SECRETS,
+        By::Client | By::Device => WRONG_SECRETS,
     };
     let longest_ms = match by {
-        By::Client => SECRET_PAUSE_MS,
+        By::Client | By::Device => SECRET_PAUSE_MS,
         By::User | By::Address | By::Code => u64::MAX,
     };
     Rule {

@@ -36,6 +36,7 @@ impl Throttled {
             user: self.user.clone(),
             address: self.address.clone(),
             refusing,
+            clients: Vec::new(),
         }
     }
 
@@ -104,7 +105,10 @@ impl Admin {
     }
 
     /// Searches the counters on a blocking thread.
-    async fn count(&self, which: Which) -> Result<Vec<Counted>, Hindrance> {
+    async fn count(&self, mut which: Which) -> Result<Vec<Counted>, Hindrance> {
+        let services = self.services.snapshot();
+        let clients = services.iter().filter_map(|one| one.oidc.as_ref());
+        which.clients = clients.map(|terms| terms.client_id.clone()).collect();
         let throttle = self.throttle.clone();
         self.look(move |_| throttle.counted(&which)).await
     }

@@ -49,11 +49,7 @@ async fn list(request: SignedInRequest) -> Response {
         Ok(found) => found,
         Err(hindrance) => return request.hindered(&hindrance),
     };
-    let rows: Vec<Value> = found
-        .iter()
-        .take(ROWS)
-        .map(|one| row(&request, one))
-        .collect();
+    let rows: Vec<Value> = found.iter().take(ROWS).map(row).collect();
     request.page(
         "throttled.html",
         context! {
@@ -67,17 +63,18 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-fn row(request: &SignedInRequest, counted: &Counted) -> Value {
-    let date = |moment| request.site.sso.tickets.date(moment);
+fn row(counted: &Counted) -> Value {
     context! {
         handle => counted.handle.as_str(),
         by_address => counted.by == By::Address,
         by_code => counted.by == By::Code,
+        by_client => counted.by == By::Client,
+        by_device => counted.by == By::Device,
         user => counted.user.as_deref(),
         address => counted.address.as_str(),
         failures => counted.failures,
-        last => date(counted.last),
-        until => counted.until.map(date),
+        last => counted.last,
+        until => counted.until,
     }
 }
 

@@ -25,7 +25,7 @@ use crate::consents::LASTING;
 use crate::sign_in::OTHER_GRANTS;
 use crate::sign_in::request::{HttpRequest, RequestContext};
 use castor_cluster::tickets::{Said, TicketError};
-use castor_services::oidc::Grant as GrantType;
+use castor_services::oidc::{ClientProof, Grant as GrantType};
 use castor_web::form::Form;
 use castor_web::paths::OIDC_DEVICE;
 
@@ -82,6 +82,10 @@ impl Oidc {
         let client = context.client(form).await?;
         let (terms, sso) = (&client.terms, context.sso);
         context.may_use_devices(&client)?;
+        if matches!(terms.proof, ClientProof::Public) {
+            let admitted = sso.throttle.admit_device(context.client.client.address);
+            admitted.map_err(|throttled| Error::Throttled(throttled.seconds))?;
+        }
         let scopes = form.one("scope").ok().flatten().unwrap_or_default();
         let scopes = scopes.split_whitespace();
         // Strangers send people codes, and hope for a yes. What they get must end with the session.

@@ -199,3 +199,35 @@ async fn only_some_applications_can_use_devices_and_not_for_long() {
     stage.cluster.until("the code is too old", is_over).await;
     refused(&stage.poll(0, &begun).await, 400, "expired_token");
 }
+
+#[tokio::test]
+async fn one_address_cannot_let_devices_begin_without_end_at_either_path() {
+    let stage = Stage::start(1).await;
+    let fields = [
+        ("client_id", SCREEN.client_id),
+        ("response_type", "device_code"),
+    ];
+    let mut flood = Browser::from("192.0.2.7:50000");
+    let mut begun = 0;
+    let refusal = loop {
+        let answer = stage
+            .post(0, &mut flood, [BEGIN, TOKEN][begun % 2], &fields)
+            .await;
+        if answer.status != StatusCode::OK || begun == 200 {
+            break answer;
+        }
+        begun += 1;
+    };
+    assert!(begun >= 100, "{begun}: {refusal:?}");
+    refused(&refusal, 429, "temporarily_unavailable");
+    assert_eq!(refusal.header("retry-after"), "1");
+    // One in 4,096 other addresses shares the count of the flood.
+    let mut statuses = Vec::new();
+    for other in ["192.0.2.8:50000", "192.0.2.9:50000"] {
+        let answer = stage
+            .post(0, &mut Browser::from(other), BEGIN, &fields)
+            .await;
+        statuses.push(answer.status);
+    }
+    assert!(statuses.contains(&StatusCode::OK), "{statuses:?}");
+}

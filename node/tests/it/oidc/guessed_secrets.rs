@@ -3,8 +3,10 @@
 use axum::http::StatusCode;
 use castor_authn::throttle::{By, Which};
 
-use super::application::{ROBOT, Stage, TOKEN, WIKI, granted, refused};
-use crate::util::{Answer, Browser};
+use super::application::{ROBOT, Stage, TOKEN, WIKI, definitions, granted, refused};
+use crate::util::operators::Who;
+use crate::util::sites::{browser, open_as};
+use crate::util::{Answer, Browser, Options};
 
 const HERE: &str = "192.0.2.7:50000";
 const ELSEWHERE: &str = "192.0.2.8:50000";
@@ -89,4 +91,35 @@ async fn a_thousand_guesses_do_not_lock_the_application_out() {
     assert!((10..20).contains(&judged), "{judged}");
     let answer = stage.show_secret(0, ELSEWHERE, ROBOT.client_id, ROBOT.secret);
     granted(&answer.await);
+}
+
+#[tokio::test]
+async fn operators_see_which_application_has_a_wrong_secret() {
+    let options = Options {
+        set: vec![("console.admins", "casuser")],
+        services: definitions(),
+        documents: true,
+        ..Options::default()
+    };
+    let stage = Stage::with(1, options).await;
+    stage.show_secret(0, HERE, ROBOT.client_id, "wrong").await;
+    let (mut guesser, code) = (Browser::from(ELSEWHERE), [("user_code", "BCDF-GHJK")]);
+    stage
+        .post(0, &mut guesser, "/cas/oauth2.0/device", &code)
+        .await;
+    let operators = &stage.cluster.nodes[0].operators;
+    let list = operators.ask_at(Who::Socket, "GET", "/admin/v1/throttles?all=true", "");
+    let list: castor_api::throttles::Throttles = serde_json::from_str(&list.await.1).unwrap();
+    let rows = list.throttles.iter();
+    let mut rows: Vec<_> = rows.map(|one| (&*one.by, one.user.as_deref())).collect();
+    rows.sort_unstable();
+    assert_eq!(rows, [("client", Some(ROBOT.client_id)), ("device", None)]);
+
+    let (path, admin) = ("/cas/console/throttled?all=true", ("casuser", "Mellon"));
+    let page = open_as(&mut browser(), &[stage.router(0)], path, admin).await;
+    let application = format!("The application <bdi>{}</bdi>", ROBOT.client_id);
+    for part in [&application, "1 wrong client secret", "code of a device"] {
+        assert!(page.body.contains(part), "{part}: {}", page.body);
+    }
+    assert!(!page.body.contains("no list of users") && !page.body.contains("1 wrong password"));
 }
