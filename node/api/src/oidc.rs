@@ -91,3 +91,15 @@ pub struct OidcClient {
     /// What it may ask for; empty for everything.
     pub scopes: Vec<String>,
 }
+
+/// The answer of `GET /admin/v1/oidc/claims`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MissingClaims {
+    /// The claims for which no known attribute stands.
+    pub missing: Vec<String>,
+    /// The attributes that the users file has, and that the configuration takes from other sources.
+    pub attributes: Vec<String>,
+    /// Sources of which the configuration takes whatever they have.
+    pub unlisted: Vec<String>,
+}

@@ -267,6 +267,9 @@ pub trait Authenticator: Send + Sync {
 
     /// Calls `visit` for every user name that the source can list, in no particular order.
     fn visit_names(&self, _visit: &mut dyn FnMut(&str)) {}
+
+    /// Calls `visit` for the name of every attribute of the users that the source can list.
+    fn visit_attributes(&self, _visit: &mut dyn FnMut(&str)) {}
 }
 
 /// The handlers in the order in which they are asked; cheap to clone.

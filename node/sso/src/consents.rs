@@ -65,7 +65,7 @@ pub struct Answers {
     pub person: String,
     /// The id that a source has for the person; empty where the name has to do.
     #[serde(default)]
-    owner: String,
+    pub owner: String,
     /// The latest answer comes last.
     pub allowed: Vec<Allowed>,
 }
@@ -187,7 +187,7 @@ impl Consents {
     }
 
     /// What somebody has allowed under this name, whoever that was; `None` if there is nothing that this node can read.
-    fn under(&self, person: &str) -> Option<Answers> {
+    pub fn under(&self, person: &str) -> Option<Answers> {
         self.open(&self.latest(person)?).ok()
     }
 
@@ -196,6 +196,18 @@ impl Consents {
         let answers = self.under(person);
         let answers = answers.filter(|answers| answers.are_of(identity));
         answers.map(|answers| answers.allowed).unwrap_or_default()
+    }
+
+    /// The answers of at most `most` people, from the place behind `after` on, and the last place if there are more. Those that
+    /// cannot be opened are left out.
+    pub fn some(&self, after: &str, most: usize) -> (Vec<Answers>, Option<String>) {
+        let stored = self.0.versions().read();
+        let behind = stored.of_kind(CONSENT).filter(|one| *one.id().key > *after);
+        let versions: Vec<Version> = behind.take(most).cloned().collect();
+        drop(stored);
+        let last = versions.last().filter(|_| versions.len() == most);
+        let opened = versions.iter().filter_map(|one| self.open(one).ok());
+        (opened.collect(), last.map(|one| one.id().key.clone()))
     }
 
     /// Whether a person has allowed all this. `identify` asks the directory, and only if it matters.

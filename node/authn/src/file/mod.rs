@@ -390,6 +390,14 @@ impl Authenticator for FileAuthenticator {
     fn visit_names(&self, visit: &mut dyn FnMut(&str)) {
         self.users.load().names().for_each(visit);
     }
+
+    fn visit_attributes(&self, visit: &mut dyn FnMut(&str)) {
+        let users = self.users.load();
+        let all = users.by_name.values();
+        for (name, _) in all.flat_map(|user| &user.principal.attributes) {
+            visit(name);
+        }
+    }
 }
 
 fn load(path: &Path, rng: &Rng) -> Result<Users, UsersError> {

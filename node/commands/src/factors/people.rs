@@ -6,9 +6,9 @@ use anyhow::anyhow;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::client::{Client, NodeArgs, encode, read_answer};
+use crate::client::{Client, NodeArgs, Older, encode, read_answer};
 use crate::table::harmless;
-use crate::{Done, Failure, print, print_json, say};
+use crate::{Done, print, print_json, say};
 use castor_api::factors::{self, Cleaned, Owned, Owner, Rebound};
 use castor_config::words::count_of;
 
@@ -71,13 +71,13 @@ pub(super) struct PeopleArgs {
     json: bool,
 }
 
-/// Removes the second factors of people whom no directory and no users file knows.
+/// Removes the second factors and the consents of people whom no directory and no users file knows.
 ///
 /// It asks for every name, and changes nothing while a directory does not answer. Somebody with a new name keeps
 /// their factors, and so does everybody from a directory that is not in the configuration. People who have not
 /// shown a factor since Castor notes ids may have a new name, too: see who it is, and use --without-id. Where
 /// more than a fifth of the people of a directory seem to have left, it wants --many, because the directory may
-/// hide them from Castor.
+/// hide them from Castor. Consents go whenever their person does not have the name any more.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor factors clean --dry-run\n  castor factors clean\n  castor factors clean --without-id --json"
@@ -113,11 +113,12 @@ struct Owners {
 }
 
 impl Owners {
-    fn ask(client: &Client) -> Result<Self, Failure> {
+    /// Asks about `factors` or `consents`.
+    fn ask(client: &Client, about: &str) -> anyhow::Result<Self> {
         let (mut all, mut after) = (Self::default(), String::new());
         loop {
             let path = format!(
-                "/admin/v1/factors/owners?{}",
+                "/admin/v1/{about}/owners?{}",
                 encode(&[("after", Some(after))])
             );
             let answer = client.get(&path)?;
@@ -222,70 +223,105 @@ pub(super) fn clean(args: &CleanArgs) -> Done {
         true => &[Owner::Gone, Owner::GoneWithoutId],
         false => &[Owner::Gone],
     };
-    change(
-        &args.people,
-        (gone, "clean", "removed"),
-        "known to no directory and no users file",
-        |answer| Ok(read_answer::<Cleaned>(answer)?.removed),
-    )
+    let (args, client) = (&args.people, Client::new(&args.people.node)?);
+    // Nothing changes before the sources have answered for both.
+    let factors = Owners::ask(&client, "factors")?;
+    let consents = match Owners::ask(&client, "consents") {
+        Err(error) if error.is::<Older>() => Owners::default(),
+        asked => asked?,
+    };
+    let read = |answer: &Value| Ok(read_answer::<Cleaned>(answer)?.removed);
+    let removed = factors.change(&client, args, (gone, "factors/clean"), read)?;
+    let forgotten = consents.change(&client, args, (gone, "consents/clean"), read)?;
+    let why = "known to no directory and no users file";
+    let more = json!({ "consents_removed": forgotten });
+    factors.report(args, (gone, "removed", why), &removed, more)?;
+    if !args.json && consents.looked_at > 0 {
+        let verb = if args.dry_run { "would be " } else { "" };
+        let (people, of) = (
+            count_of(forgotten.len(), "person", "people"),
+            consents.looked_at,
+        );
+        say(&format!(
+            "the consents of {people} of {of} {verb}removed: they have left, or have another name. --json names them"
+        ));
+    }
+    factors.doubt(args, gone, "people")?;
+    consents.doubt(args, gone, "people with consents")
 }
 
 pub(super) fn rebind(args: &RebindArgs) -> Done {
-    change(
-        &args.people,
-        (&[Owner::Other], "rebind", "rebound"),
-        "the same people with other ids",
-        |answer| Ok(read_answer::<Rebound>(answer)?.rebound),
-    )
+    let (args, client) = (&args.people, Client::new(&args.people.node)?);
+    let (owners, others) = (Owners::ask(&client, "factors")?, &[Owner::Other][..]);
+    let read = |answer: &Value| Ok(read_answer::<Rebound>(answer)?.rebound);
+    let rebound = owners.change(&client, args, (others, "factors/rebind"), read)?;
+    let why = "the same people with other ids";
+    owners.report(args, (others, "rebound", why), &rebound, json!({}))?;
+    owners.doubt(args, others, "people")
 }
 
-/// Changes the records of everybody with one of these owners.
-fn change(
-    args: &PeopleArgs,
-    (which, command, done): (&[Owner], &str, &str),
-    why: &str,
-    names: fn(&Value) -> anyhow::Result<Vec<String>>,
-) -> Done {
-    let client = Client::new(&args.node)?;
-    let owners = Owners::ask(&client)?;
-    let meant = owners.names(which);
-    let may = args.dry_run || args.many || owners.are_few(which);
-    let mut changed = Vec::new();
-    if may && !args.dry_run {
-        for some in meant.chunks(AT_ONCE) {
-            let answer = client.post_json(
-                &format!("/admin/v1/factors/{command}"),
-                &json!({ "users": some }),
-            )?;
-            changed.extend(names(&answer)?);
+impl Owners {
+    /// Changes the records of everybody with one of these owners, unless there is a doubt. Returns who is changed, or would be.
+    fn change(
+        &self,
+        client: &Client,
+        args: &PeopleArgs,
+        (which, path): (&[Owner], &str),
+        names: fn(&Value) -> anyhow::Result<Vec<String>>,
+    ) -> anyhow::Result<Vec<String>> {
+        let meant = self.names(which);
+        if args.dry_run {
+            return Ok(meant);
         }
+        let mut changed = Vec::new();
+        if args.many || self.are_few(which) {
+            for some in meant.chunks(AT_ONCE) {
+                let users = json!({ "users": some });
+                changed.extend(names(
+                    &client.post_json(&format!("/admin/v1/{path}"), &users)?,
+                )?);
+            }
+        }
+        Ok(changed)
     }
-    let shown = if args.dry_run { &meant } else { &changed };
-    if args.json {
-        let mut answer = owners.others(which);
-        answer[done] = json!(shown);
-        answer["dry_run"] = json!(args.dry_run);
-        print_json(&answer)?;
-    } else {
-        shown
-            .iter()
-            .try_for_each(|name| print(&format!("{}\n", harmless(name))))?;
-        owners.tell_of_others(which);
+
+    /// Prints who is changed. `more` has further members for scripts.
+    fn report(
+        &self,
+        args: &PeopleArgs,
+        (which, done, why): (&[Owner], &str, &str),
+        changed: &[String],
+        more: Value,
+    ) -> Done {
+        if args.json {
+            let mut answer = self.others(which);
+            answer[done] = json!(changed);
+            answer["dry_run"] = json!(args.dry_run);
+            if let (Some(answer), Value::Object(more)) = (answer.as_object_mut(), more) {
+                answer.extend(more);
+            }
+            return print_json(&answer);
+        }
+        for name in changed {
+            print(&format!("{}\n", harmless(name)))?;
+        }
+        self.tell_of_others(which);
         let verb = if args.dry_run { "would be " } else { "" };
-        let people = count_of(shown.len(), "person", "people");
-        say(&format!(
-            "{people} of {} {verb}{done}: {why}",
-            owners.looked_at
-        ));
+        let (people, of) = (count_of(changed.len(), "person", "people"), self.looked_at);
+        say(&format!("{people} of {of} {verb}{done}: {why}"));
+        Ok(())
     }
-    match may {
-        true => Ok(()),
-        false => Err(anyhow!(
-            "{} of {} people are meant, which is a lot for a directory: look at them with --dry-run, and repeat with --many",
-            meant.len(),
-            owners.looked_at
+
+    /// Fails if nothing was changed because too many are meant.
+    fn doubt(&self, args: &PeopleArgs, which: &[Owner], people: &str) -> Done {
+        if args.dry_run || args.many || self.are_few(which) {
+            return Ok(());
+        }
+        let (meant, of) = (self.names(which).len(), self.looked_at);
+        Err(anyhow!(
+            "{meant} of {of} {people} are meant, which is a lot for a directory: look at them with --dry-run, and repeat with --many"
         )
-        .into()),
+        .into())
     }
 }
 

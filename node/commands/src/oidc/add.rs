@@ -12,7 +12,7 @@ use crate::documents::{self, SERVICES};
 use crate::table::harmless;
 use crate::{Done, Failure, print, print_json, say};
 use castor_api::documents::Change;
-use castor_api::oidc::{OidcAddresses, OidcClient, OidcProvider};
+use castor_api::oidc::{MissingClaims, OidcAddresses, OidcClient, OidcProvider};
 use castor_config::clock::{Clock, Rng};
 use castor_services::connect::applications::{APPLICATIONS, Application};
 use castor_services::connect::{self, SCOPES};
@@ -123,7 +123,42 @@ pub(super) fn add(args: &AddArgs) -> Done {
         let says = format!("added {}, definition {id}\n\n", harmless(name));
         print(&says)?;
     }
-    tell(&made, &provider, application, args.asked.json)
+    tell(&made, &provider, application, args.asked.json)?;
+    warn_of_claims(&client, &args.claims);
+    Ok(())
+}
+
+/// Names the claims that nobody has. The application is added already, so a node that cannot tell is no failure.
+fn warn_of_claims(client: &Client, claims: &[String]) {
+    if claims.is_empty() {
+        return;
+    }
+    let wanted = encode(&[("names", Some(claims.join(",")))]);
+    let answer = client.get(&format!("{PATH}/claims?{wanted}"));
+    if let Ok(found) = answer.and_then(|answer| read_answer(&answer))
+        && let Some(warning) = warning(&found)
+    {
+        say(&harmless(&warning));
+    }
+}
+
+fn warning(found: &MissingClaims) -> Option<String> {
+    if found.missing.is_empty() {
+        return None;
+    }
+    let unless = match found.unlisted.as_slice() {
+        [] => String::new(),
+        sources => format!(", unless {} has one", sources.join(" or ")),
+    };
+    let known = match found.attributes.as_slice() {
+        [] => "none".to_owned(),
+        names => names.join(", "),
+    };
+    Some(format!(
+        "warning: the application will not get {}: nobody has an attribute for that{unless}. Known attributes: {known}. \
+         Correct allowedAttributes in the definition, or name the attribute in oidc.claims",
+        found.missing.join(", ")
+    ))
 }
 
 pub(super) fn show(args: &ShowArgs) -> Done {
@@ -232,4 +267,24 @@ fn as_text(client: &OidcClient, provider: &OidcAddresses) -> String {
         .map(|(name, url)| row((name, url)))
         .collect();
     format!("{rows}\nIf it asks for single addresses:\n\n{single}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_names_the_claims_and_the_sources_that_may_have_them() {
+        let mut found = MissingClaims {
+            attributes: vec!["mail".to_owned(), "memberOf".to_owned()],
+            unlisted: vec!["staff".to_owned()],
+            ..MissingClaims::default()
+        };
+        assert_eq!(warning(&found), None);
+        found.missing.push("gruops".to_owned());
+        let says = warning(&found).unwrap();
+        for part in ["will not get gruops", "unless staff has", "mail, memberOf"] {
+            assert!(says.contains(part), "{says}");
+        }
+    }
 }

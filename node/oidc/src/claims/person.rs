@@ -105,6 +105,16 @@ impl Names {
         found.collect()
     }
 
+    /// Whether one of these attributes stands for a claim.
+    #[must_use]
+    pub fn has(&self, claim: &str, attributes: &[String]) -> bool {
+        let with_value = |name: &String| (name.clone(), vec![String::new()]);
+        let attributes: Vec<_> = attributes.iter().map(with_value).collect();
+        let parts = ADDRESS.iter().filter(|_| claim == "address");
+        let mut claims = parts.copied().chain([claim]);
+        claims.any(|claim| self.values(claim, &attributes).is_some())
+    }
+
     fn value(&self, claim: &str, attributes: &[(String, Vec<String>)]) -> Option<Value> {
         if claim == "address" {
             let whole = self

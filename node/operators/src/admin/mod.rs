@@ -11,7 +11,9 @@ mod access;
 mod accounts;
 mod api;
 mod backup;
+mod claims;
 mod config;
+mod consents;
 pub mod doctor;
 mod documents;
 mod events;
@@ -376,6 +378,7 @@ impl Admin {
             .route("/admin/v1/oidc", get(oidc::show))
             .route("/admin/v1/oidc/provider", get(oidc::provider))
             .route("/admin/v1/oidc/client", get(oidc::client))
+            .route("/admin/v1/oidc/claims", get(claims::missing))
             .route("/admin/v1/oidc/keys", post(oidc::add))
             .route("/admin/v1/oidc/keys/activate", post(oidc::activate))
             .route("/admin/v1/oidc/keys/retire", post(oidc::retire))

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::access::Actor;
 use super::api::refusal;
 use super::documents::refused;
-use super::{Admin, Hindrance};
+use super::{Admin, Hindrance, consents};
 use castor_api::factors::{Cleaned, Moved, Owned, Owner, Owners, Rebound};
 use castor_authn::spelling::folded;
 use castor_authn::{Rejection, Verdict};
@@ -22,7 +22,7 @@ use castor_sso::consents::Consents;
 use castor_sso::factors::{Factors, NotMoved, Record, source_of};
 
 /// Most people in one answer: each takes a question to every directory.
-const PEOPLE_MAX: usize = 200;
+pub(super) const PEOPLE_MAX: usize = 200;
 
 /// Which part of the people, sorted by name.
 #[derive(Debug, Deserialize)]
@@ -30,14 +30,14 @@ const PEOPLE_MAX: usize = 200;
 pub(super) struct Part {
     /// Only those behind this name.
     #[serde(default)]
-    after: String,
+    pub(super) after: String,
 }
 
 /// People by their names.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Named {
-    users: Vec<String>,
+    pub(super) users: Vec<String>,
 }
 
 /// An old name and the present one.
@@ -53,7 +53,7 @@ pub(super) struct Renamed {
 
 /// A source that cannot say who has left.
 #[derive(Debug, thiserror::Error)]
-enum Silent {
+pub(super) enum Silent {
     #[error(
         "{0} does not answer, so nobody knows who has left; nothing has changed. Try again later"
     )]
@@ -72,19 +72,29 @@ impl Admin {
             .route("/admin/v1/factors/clean", post(clean))
             .route("/admin/v1/factors/rebind", post(rebind))
             .route("/admin/v1/factors/move", post(relocate))
+            .route("/admin/v1/consents/owners", get(consents::list))
+            .route("/admin/v1/consents/clean", post(consents::clean))
     }
 
     /// Who has the name of a record, and their id.
     async fn owner_of(&self, record: &Record) -> Result<(Owner, Option<String>), Silent> {
+        self.owner_of_name((&record.person, &record.owner)).await
+    }
+
+    /// Who has the name of a person whose id was `owner`, and their id.
+    pub(super) async fn owner_of_name(
+        &self,
+        (person, owner): (&str, &str),
+    ) -> Result<(Owner, Option<String>), Silent> {
         let (mut found, mut now) = (None, None);
         for source in &self.people {
             let away = || Silent::Away(source.name());
             if !source.finds_names() {
                 return Err(Silent::Blind(source.name()));
             }
-            match source.admit(&record.person).await {
-                Verdict::Accepted(person, known)
-                    if found.is_none() && folded(&person.id) == folded(&record.person) =>
+            match source.admit(person).await {
+                Verdict::Accepted(one, known)
+                    if found.is_none() && folded(&one.id) == folded(person) =>
                 {
                     found = Some(known.identity.id().map(str::to_owned));
                 }
@@ -92,7 +102,7 @@ impl Admin {
                 Verdict::Rejected(_) | Verdict::Told(_) => return Ok((Owner::Same, None)),
                 Verdict::Busy | Verdict::Unavailable(_) => return Err(away()),
             }
-            let trace = source.trace(&record.person, &record.owner).await;
+            let trace = source.trace(person, owner).await;
             let trace = trace.ok_or_else(away)?;
             if trace.has_name && found.is_none() {
                 // Such as somebody whom the filter leaves out for a while.
@@ -100,12 +110,12 @@ impl Admin {
             }
             now = now.or(trace.now_called);
         }
-        let is_elsewhere = |now: &String| folded(now) != folded(&record.person);
+        let is_elsewhere = |now: &String| folded(now) != folded(person);
         let is_same = match &found {
             None => false,
-            Some(id) => record.owner.is_empty() || id.as_ref().is_none_or(|id| *id == record.owner),
+            Some(id) => owner.is_empty() || id.as_ref().is_none_or(|id| id == owner),
         };
-        let source = source_of(&record.owner);
+        let source = source_of(owner);
         let is_asked = self.people.iter().any(|one| one.name() == source);
         let owner = match (now.filter(is_elsewhere), &found) {
             _ if is_same => Owner::Same,
@@ -234,7 +244,7 @@ impl Admin {
     }
 }
 
-fn unavailable(silent: &Silent) -> Response {
+pub(super) fn unavailable(silent: &Silent) -> Response {
     refusal(StatusCode::SERVICE_UNAVAILABLE, silent.to_string())
 }
 

@@ -158,6 +158,10 @@ actions! {
     ConsentDeclined = "CONSENT_DECLINED",
     /// Somebody took back what an application was allowed to learn.
     ConsentTakenBack = "CONSENT_TAKEN_BACK",
+    /// An operator looked for consents of people who have left.
+    ConsentsListed = "CONSENTS_LISTED",
+    /// An operator removed those of one person.
+    ConsentsRemoved = "CONSENTS_REMOVED",
     /// The applications of an ended session were told.
     LogoutSuccess = "LOGOUT_SUCCESS",
     /// Not every application of an ended session could be told.

@@ -418,6 +418,39 @@ async fn a_saml_application_is_registered_by_its_metadata() {
 }
 
 #[tokio::test]
+async fn the_form_for_openid_connect_says_what_belongs_into_empty_fields_and_what_nobody_has() {
+    let cluster = cluster(1, &[("http.public_url", "https://sso.example.edu/cas")]).await;
+    let (router, mut admin) = (&cluster.nodes[0].router, browser());
+    let path = format!("{LIST}/new?kind=oidc");
+    let page = open_as(&mut admin, &[router], &path, ADMIN).await;
+    let with = |name, address, claims| {
+        [
+            ("kind", "oidc"),
+            ("name", name),
+            ("address", address),
+            ("release", "chosen"),
+            ("attributes", claims),
+            ("do", "save"),
+        ]
+    };
+    let answer = send(&mut admin, router, &page, "save", &with("", " ", "")).await;
+    let (_, said) = answer.body.split_once("Nothing has been saved").unwrap();
+    let said = said.split_once("</ul>").unwrap().0;
+    for part in [
+        "Give it a name",
+        "The redirect URI is missing",
+        "a claim such as",
+    ] {
+        assert!(said.contains(part), "{part}: {said}");
+    }
+    assert_eq!(said.matches("<li>").count(), 3, "{said}");
+    let fields = with("Wiki", "https://wiki.example.org/cb", "mail, gruops");
+    let saved = send(&mut admin, router, &page, "save", &fields).await;
+    let warning = "no attribute for them: <span lang=\"en\">gruops</span>";
+    assert!(saved.body.contains(warning), "{}", saved.body);
+}
+
+#[tokio::test]
 async fn an_application_with_openid_connect_is_shown_its_settings_and_its_secret_once() {
     let own = ("http.public_url", "https://sso.example.edu/cas");
     let cluster = cluster(1, &[own]).await;
@@ -440,7 +473,7 @@ async fn an_application_with_openid_connect_is_shown_its_settings_and_its_secret
     for (address, says) in [
         ("http://gitlab.example.org", "use https"),
         ("https://*.example.org", "write the whole address"),
-        ("", "Zu dieser Adresse kann niemand zurückkehren"),
+        ("", "Bei dieser Anwendung genügt ihre Adresse"),
     ] {
         let answer = send(&mut admin, router, &page, "save", &with(address)).await;
         assert_eq!(answer.status, 400, "{address}");

@@ -6,6 +6,7 @@ use castor_authn::{
     AccountDetails, Authenticator, BoxFuture, Credential, Identity, Rejection, Trace, Verdict,
 };
 use castor_proto::ticket::Principal;
+use castor_sso::consents::Allowed;
 use serde_json::{Value, json};
 
 use super::keys::{confirm, new_key, options};
@@ -338,6 +339,50 @@ async fn only_who_has_left_loses_factors_and_an_operator_can_move_them() {
         assert_eq!(answered, code, "{form}: {says}");
     }
     assert_eq!(record(node, "smith").apps.len(), 1);
+}
+
+#[tokio::test]
+async fn consents_of_people_who_have_left_go_although_they_had_no_factor() {
+    let (cluster, directory) = cluster(&[("eve", "3"), ("smith", "1"), ("reused", "9")]).await;
+    let node = &cluster.nodes[0];
+    let consents = node.sso.consents.as_ref().unwrap();
+    let people = [
+        ("eve", Identity::new("campus", "3")),
+        ("elsewhere", Identity::new("staff", "5")),
+        ("doe", Identity::new("campus", "1")),
+        ("early", Identity::Name),
+        ("old", Identity::new("campus", "2")),
+        ("reused", Identity::new("campus", "4")),
+    ];
+    for (name, identity) in &people {
+        let allowed = Allowed::default();
+        consents.allow(name, identity, allowed).await.unwrap();
+    }
+    let (first, next) = consents.some("", 4);
+    let (rest, end) = consents.some(&next.unwrap(), 4);
+    assert_eq!((first.len(), rest.len(), end), (4, 2, None));
+    let names = people.map(|(name, _)| name);
+    let ask = async |method, path: &str, body: &str| {
+        let path = format!("/admin/v1/consents/{path}");
+        let (code, text) = node
+            .operators
+            .ask_at(Who::Socket, method, &path, body)
+            .await;
+        (code, serde_json::from_str::<Value>(&text).unwrap())
+    };
+    let (_, all) = ask("GET", "owners", "").await;
+    let gone = all["people"].as_array().unwrap().iter();
+    let mut gone: Vec<_> = gone.map(|one| one["user"].as_str().unwrap()).collect();
+    gone.sort_unstable();
+    assert_eq!(gone, names[2..]);
+    let users = json!({ "users": names }).to_string();
+    directory.silence(true);
+    assert_eq!(ask("POST", "clean", &users).await.0, 503);
+    directory.silence(false);
+    let (_, done) = ask("POST", "clean", &users).await;
+    assert_eq!(done["removed"], json!(names[2..]));
+    let left = names.map(|name| consents.under(name).is_some());
+    assert_eq!(left, [true, true, false, false, false, false]);
 }
 
 #[tokio::test]

@@ -70,3 +70,16 @@ async fn a_refusal_says_what_the_application_should_have_sent() {
         assert_eq!(refusal["registered"], registered, "{found}");
     }
 }
+
+#[tokio::test]
+async fn claims_that_nobody_has_are_found() {
+    let stage = Stage::start(1).await;
+    let (_, found) = ask(&stage, "oidc/claims?names=groups,gruops,MAIL,email,address").await;
+    assert_eq!(found["missing"], json!(["gruops", "address"]), "{found}");
+    assert!(
+        found["attributes"]
+            .as_array()
+            .unwrap()
+            .contains(&json!("mail"))
+    );
+}

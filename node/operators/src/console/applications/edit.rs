@@ -123,10 +123,9 @@ fn judge(request: &SignedInRequest, draft: &Draft) -> Judged {
 }
 
 async fn page(request: &SignedInRequest, draft: Draft, shown: Shown) -> Response {
-    let judged = match shown.judged {
-        Some(judged) => judged,
-        None => judge(request, &draft),
-    };
+    let mut judged = shown.judged.unwrap_or_else(|| judge(request, &draft));
+    let missing = oidc::missing_claims(request, &draft.fields);
+    judged.warnings.extend(missing.await);
     let is_saml = draft.fields.saml.is_some();
     let provider = judged.document[uploaded::METADATA].as_str();
     let provider = provider.filter(|_| is_saml);

@@ -448,7 +448,8 @@ impl Fields {
 
     fn apply_release(&self, before: &Self, document: &mut Members, mistakes: &mut Vec<Mistake>) {
         if self.release == "chosen" && self.attributes.is_empty() {
-            mistakes.push(Mistake::of("release", "release"));
+            let text = self.oidc.as_ref().map_or("release", |_| "no_claims");
+            mistakes.push(Mistake::of("release", text));
         }
         let is_official = |fields: &Self| {
             let saml = fields.saml.as_ref();

@@ -11,7 +11,7 @@ use minijinja::value::{Serde, Value};
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
-use super::fields::{Mistake, text, typed};
+use super::fields::{Fields, Mistake, text, typed};
 use crate::console::SignedInRequest;
 
 /// What the form shows, as text.
@@ -64,7 +64,13 @@ impl OidcFields {
                 says: format!("{uri}: {error}"),
                 ..Mistake::of("address", "redirect")
             }),
-            None if uris.is_empty() => Err(Mistake::of("address", "redirect")),
+            None if uris.is_empty() => Err(match Application::find(&self.app) {
+                Some(one) => Mistake {
+                    says: one.example.to_owned(),
+                    ..Mistake::of("address", "no_address")
+                },
+                None => Mistake::of("address", "no_redirect"),
+            }),
             None => Ok(connect::pattern_of(&uris)),
         }
     }
@@ -75,6 +81,19 @@ impl OidcFields {
             connect::identify(document, self.runs == "device", &Rng::system());
         }
     }
+}
+
+/// A warning if the application shall learn claims that nobody has.
+pub(super) async fn missing_claims(request: &SignedInRequest, fields: &Fields) -> Option<Mistake> {
+    if fields.oidc.is_none() || fields.release != "chosen" {
+        return None;
+    }
+    let found = request.site.admin.missing_claims(fields.attributes.clone());
+    let missing = found.await.ok()?.missing;
+    (!missing.is_empty()).then(|| Mistake {
+        says: missing.join(", "),
+        ..Mistake::of("release", "claims")
+    })
 }
 
 /// What the page of an application shows. With `is_new` it has the secret, which no later page shows.
