@@ -13,6 +13,9 @@ section! {
         /// Whether well-known attributes get their official name, such as `urn:oid:0.9.2342.19200300.100.1.3`
         /// for `mail`. Applications that moved from a Shibboleth identity provider expect it.
         oid_names: bool = "false", Shared;
+        /// Whether people are [told once what an application learns](../operating/saml.md#tell-people-what-an-application-learns)
+        /// about them. `consentPolicy` in a definition counts more.
+        attribute_notice: bool = "false", Shared;
         /// `Issuer` of the assertions at `/samlValidate`.
         issuer: String = "localhost", Shared;
         /// `AttributeNamespace` of every attribute in these assertions.

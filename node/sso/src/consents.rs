@@ -1,4 +1,4 @@
-//! What people have allowed applications to learn about them, whatever protocol those speak.
+//! What people have allowed applications to learn about them, or were told that those learn, whatever protocol they speak.
 //!
 //! Each person has one sealed document. Promises: an answer counts at every node and after a restart, until the application wants
 //! more; whoever gets the name of somebody else does not get their answers. An answer can be lost when two nodes write at once, or
@@ -19,6 +19,11 @@ use castor_cluster::documents::{CONSENT, Change, ChangeRefusal, Documents, Seen}
 
 /// What a node tells the others that asks people, and remembers what they say.
 pub(crate) const KNOWN_AS: &str = "consent";
+/// The same for a node that tells people what a SAML application learns.
+pub(crate) const TELLS: &str = "attribute-notice";
+/// What stands before an application of which a person was told, and not asked. So a notice never counts as a consent, and an
+/// older release keeps the difference.
+const NOTICE: &str = "notice:";
 /// The scope that stands for access while the person is away.
 pub const LASTING: &str = "offline_access";
 
@@ -34,7 +39,7 @@ const CASTOR: &str = "castor";
 /// What an application is about to learn about a person.
 #[derive(Clone, Debug)]
 pub struct Disclosure {
-    /// What the application calls itself, such as a client id or an entity id.
+    /// What the application calls itself, such as a client id; for a notice, what [`noticed`] reads.
     pub application: String,
     /// The scopes for which it asks; with [`LASTING`] if it can read all this again later.
     pub scopes: BTreeSet<String>,
@@ -70,7 +75,22 @@ pub struct Answers {
     pub allowed: Vec<Allowed>,
 }
 
+/// The application of a notice; `None` for that of a consent.
+pub fn noticed(application: &str) -> Option<&str> {
+    application.strip_prefix(NOTICE)
+}
+
 impl Disclosure {
+    /// Something of which the person is told, without a question.
+    pub fn notice(application: &str, attributes: Vec<(String, Vec<String>)>) -> Self {
+        Self {
+            application: format!("{NOTICE}{application}"),
+            scopes: BTreeSet::new(),
+            attributes,
+            asks_again: false,
+        }
+    }
+
     /// What the person allows by agreeing.
     pub fn allowed(&self, at: u64) -> Allowed {
         let names = self.attributes.iter().map(|(name, _)| name.clone());

@@ -14,7 +14,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 pub struct Needs {
     /// The service URL to which the form finally leads.
     pub leads_to: Option<String>,
-    /// URL of a picture on another host.
+    /// URL of a picture on another host, or one that has the picture in it.
     pub picture: Option<String>,
     /// URLs on other hosts that the page loads as pictures: the front-channel logout requests.
     pub fetched: Vec<String>,
@@ -90,7 +90,9 @@ fn policy(needs: &Needs) -> String {
         "default-src 'none'; base-uri 'none'; frame-ancestors 'none'; style-src 'self'; \
          font-src 'self'; img-src 'self'",
     );
-    let picture = needs.picture.iter().filter_map(|url| origin(url));
+    let inline = |url: &str| url.starts_with("data:image/").then(|| "data:".to_owned());
+    let picture = needs.picture.iter();
+    let picture = picture.filter_map(|url| origin(url).or_else(|| inline(url)));
     let fetched = needs.fetched.iter().filter_map(|url| source(url));
     add_sources(&mut policy, picture.chain(fetched).collect());
     if !needs.framed.is_empty() {

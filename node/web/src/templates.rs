@@ -15,7 +15,7 @@ const TEMPLATES_MAX: usize = 64;
 /// Most instructions of one page; the built-in pages need a few hundred.
 const FUEL: u64 = 100_000;
 
-const BUILT_IN: [(&str, &str); 15] = [
+const BUILT_IN: [(&str, &str); 17] = [
     ("base.html", include_str!("../templates/base.html")),
     ("facts.html", include_str!("../templates/facts.html")),
     ("login.html", include_str!("../templates/login.html")),
@@ -36,6 +36,14 @@ const BUILT_IN: [(&str, &str); 15] = [
     ),
     ("warn.html", include_str!("../templates/warn.html")),
     ("consent.html", include_str!("../templates/consent.html")),
+    (
+        "recipient.html",
+        include_str!("../templates/recipient.html"),
+    ),
+    (
+        "attribute_notice.html",
+        include_str!("../templates/attribute_notice.html"),
+    ),
     ("expiring.html", include_str!("../templates/expiring.html")),
     (
         "new_password.html",

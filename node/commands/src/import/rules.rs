@@ -516,7 +516,9 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.consent.*",
-        What::Missing("people are not asked before an application gets their attributes"),
+        What::Missing(
+            "people are not asked before an application gets their attributes; saml.attribute_notice tells them what a SAML application gets",
+        ),
     ),
     (
         "cas.google-recaptcha.*",

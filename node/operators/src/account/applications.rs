@@ -1,4 +1,4 @@
-//! Shows what applications may learn, and takes it back.
+//! Shows what applications may learn, and takes it back; and of which the person was told, and forgets that.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use super::SignedInRequest;
 use crate::admin::{Filter, Hindrance, LIMIT_MAX, Pick, Session};
 use castor_cluster::tickets::Offline;
 use castor_ops::audit::Action;
-use castor_sso::consents::{Allowed, LASTING};
+use castor_sso::consents::{Allowed, LASTING, noticed};
 use castor_web::pages::learns;
 
 pub(super) const TAKE_BACK: &str = "/take-back";
 
 impl SignedInRequest {
-    /// The applications that the person has allowed to learn something, the latest first.
+    /// The applications that the person has allowed to learn something, or was told of; the latest first.
     pub(super) async fn applications(&self) -> Vec<Value> {
         let sso = &self.site.sso;
         let Some(consents) = &sso.consents else {
@@ -35,13 +35,18 @@ impl SignedInRequest {
                 learns => names.into_iter().collect::<Vec<_>>().join(", "),
                 lasts => one.scopes.contains(LASTING),
                 since => one.at,
+                is_notice => noticed(&one.application).is_some(),
             }
         };
         allowed.iter().rev().map(row).collect()
     }
 
-    /// What the definition calls an application; without one, what it calls itself.
+    /// What the definition or the metadata calls an application; without them, what it calls itself.
     pub(super) fn name_of(&self, application: &str) -> String {
+        if let Some(entity_id) = noticed(application) {
+            let name = self.context().name_of_noticed(entity_id);
+            return name.unwrap_or_else(|| entity_id.to_owned());
+        }
         let registered = self.site.sso.services.client(application);
         registered.map_or_else(|| application.to_owned(), |found| found.name.clone())
     }
@@ -85,7 +90,7 @@ impl SignedInRequest {
     }
 }
 
-/// `POST /account/take-back`: the application `application` may learn nothing more.
+/// `POST /account/take-back`: the application `application` may learn nothing more, or its notice is shown again.
 pub(super) async fn take_back(request: SignedInRequest) -> Response {
     let sso = &request.site.sso;
     let (person, application) = (request.person(), request.given("application"));
@@ -97,11 +102,14 @@ pub(super) async fn take_back(request: SignedInRequest) -> Response {
     if let Err(error) = taken.await {
         return request.not_saved(&error);
     }
-    let context = request.context();
+    let (context, name) = (request.context(), request.name_of(application));
+    if let Some(entity_id) = noticed(application) {
+        context.audit(Action::NoticeForgotten, Some(person), entity_id);
+        return request.done("", "account_notice_forgotten", &[("name", name)]);
+    }
     context.audit(Action::ConsentTakenBack, Some(person), application);
     if let Err(hindrance) = request.end_tokens(application).await {
         return request.hindered(&hindrance);
     }
-    let name = request.name_of(application);
     request.done("", "account_taken_back", &[("name", name)])
 }

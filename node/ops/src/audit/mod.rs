@@ -158,6 +158,10 @@ actions! {
     ConsentDeclined = "CONSENT_DECLINED",
     /// Somebody took back what an application was allowed to learn.
     ConsentTakenBack = "CONSENT_TAKEN_BACK",
+    /// Somebody was told what a SAML application learns, and went on.
+    NoticeConfirmed = "ATTRIBUTE_NOTICE_CONFIRMED",
+    /// Somebody wants to be told again.
+    NoticeForgotten = "ATTRIBUTE_NOTICE_FORGOTTEN",
     /// An operator looked for consents of people who have left.
     ConsentsListed = "CONSENTS_LISTED",
     /// An operator removed those of one person.

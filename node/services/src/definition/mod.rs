@@ -7,6 +7,7 @@
 //! files.
 
 mod access;
+mod consent;
 mod demands;
 mod document;
 mod lifetimes;

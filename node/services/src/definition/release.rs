@@ -92,12 +92,14 @@ fn member(
         policy.error_at("principalIdAttribute", "is the name of a protocol element");
     }
     extras(&mut policy);
+    let notice = super::consent::read(&mut policy, protocol);
     // A policy that releases nothing cannot release more because of an unknown key.
     policy.finish(if deny { Unknown::Tell } else { Unknown::Refuse });
     let one = ReleasePolicy {
         choice,
         filter: filter.map(|(_, filter)| filter),
         principal_id_attribute: principal_id_attribute.filter(|_| !deny),
+        notice,
         providers,
     };
     Some((order, one))
@@ -277,15 +279,6 @@ fn extras(policy: &mut Fields<'_, '_>) {
     let canonical = policy.text("canonicalizationMode");
     if canonical.is_some_and(|mode| !mode.eq_ignore_ascii_case("NONE")) {
         policy.error_at("canonicalizationMode", "only NONE is supported here");
-    }
-    if let Some(mut consent) = policy.object("consentPolicy") {
-        let status = consent.text("status").unwrap_or_default();
-        let demanded = status.eq_ignore_ascii_case("TRUE") && consent.flag("enabled", true);
-        if demanded {
-            let says = "asking for consent is not supported; set it to FALSE";
-            consent.error_at("status", says);
-        }
-        consent.abandon();
     }
     if let Some(mut repository) = policy.object("principalAttributesRepository") {
         let class = repository.short_class();

@@ -68,6 +68,8 @@ pub struct ReleasePolicy {
     /// The attribute under which the user name is released as well, unless the person has an
     /// attribute with that name.
     pub principal_id_attribute: Option<String>,
+    /// Whether people are told what a SAML application learns; `None` if the settings decide.
+    pub notice: Option<bool>,
     /// The service providers for which it releases anything; `None` for all applications.
     pub providers: Option<EntityFilter>,
 }
@@ -258,6 +260,13 @@ impl Merging {
 }
 
 impl AttributeRelease {
+    /// Whether people are told what a SAML application learns. As in Apereo CAS, one policy of a chain can switch it on, and only
+    /// all together can switch it off.
+    pub fn has_notice(&self, usually: bool) -> bool {
+        let mut policies = self.policies.iter();
+        policies.any(|one| one.notice.unwrap_or(usually)) || (usually && self.policies.is_empty())
+    }
+
     /// Later policies of a chain also see what earlier ones released.
     fn apply(&self, asked: Recipient<'_>) -> Attributes {
         let mut released = Attributes::new();

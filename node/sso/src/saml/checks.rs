@@ -96,6 +96,7 @@ impl Saml {
             contexts: contexts.unwrap_or_default(),
             passive: request.is_passive || asked.by_client,
             force: request.force_authn,
+            was_forced: false,
             received: context.sso.tickets.now(),
         };
         Ok(Checked {

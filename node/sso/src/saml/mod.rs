@@ -10,6 +10,8 @@
 //! A request for a sign-in is [checked](checks) once and sealed into a token ([`request`]). The login page carries the token as its
 //! `service`, so any node can go on, and [`answer`] writes the response in the end. Nothing is stored between the two.
 //!
+//! People can be told first what an application learns ([`attribute_notice`]), and what it says about itself ([`recipient`]).
+//!
 //! [`contexts`] compares the ways of signing in that an application accepts with what somebody did.
 //!
 //! [`keys`] has the keys that sign, [`castor_metadata`] the metadata of the applications, [`name_id`] and [`attributes`] what
@@ -17,6 +19,7 @@
 
 mod answer;
 mod application;
+mod attribute_notice;
 mod attributes;
 mod checks;
 mod contexts;
@@ -27,6 +30,7 @@ mod keys;
 mod metadata;
 mod name_id;
 mod notices;
+mod recipient;
 mod request;
 mod single_logout;
 mod single_sign_on;

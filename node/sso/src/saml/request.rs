@@ -6,20 +6,25 @@
 use std::sync::Arc;
 
 use axum::response::Response;
+use castor_proto::ids::WallMs;
 use castor_proto::seal::Purpose;
 use castor_proto::seal::aead::SealedValue;
+use castor_proto::ticket::Principal;
 use castor_saml::metadata::Wish;
 use serde::{Deserialize, Serialize};
 
 use super::Saml;
 use super::answer::Answer;
+use super::application::Application;
 use super::keys::NoKey;
+use crate::consents::Disclosure;
 use crate::sign_in::front_logout::Stop;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::{Granted, LoginRefusal, NoTicket, Onward, Protocol, Target};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::contexts::PASSWORD_PROTECTED;
 use castor_web::flow::FlowState;
+use castor_web::pages::{ErrorKind, ServiceInfo};
 
 /// What stands before the token in `service`.
 const SERVICE: &str = "castor://saml?";
@@ -55,6 +60,9 @@ pub(super) struct Request {
     /// Whether a session is not enough.
     #[serde(rename = "n", default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) force: bool,
+    /// Whether a session is enough only if it began after the request: somebody has typed the password for it, and reads a page.
+    #[serde(rename = "s", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) was_forced: bool,
     /// When it was checked.
     #[serde(rename = "t")]
     pub(super) received: u64,
@@ -84,6 +92,21 @@ impl Request {
         serde_json::from_slice(&opened.ok()?.plaintext).ok()
     }
 
+    /// Whether it is enough that somebody typed the password at this time.
+    fn takes(&self, typed: WallMs) -> bool {
+        !self.was_forced || typed >= self.received
+    }
+
+    /// The same request before the password is typed for it, or afterwards.
+    fn forced(&self, context: &RequestContext<'_>, force: bool) -> Option<FlowState> {
+        let request = Self {
+            force,
+            was_forced: !force,
+            ..self.clone()
+        };
+        request.into_flow(context)
+    }
+
     fn is_fresh(&self, context: &RequestContext<'_>) -> bool {
         let life = context.sso.config.load().web.login_flow_lifetime;
         let (now, from) = (context.sso.tickets.now(), self.received);
@@ -106,6 +129,16 @@ impl Protocol for Saml {
             return Some(Err(LoginRefusal::Untrusted));
         }
         Some(self.target_of(context, request))
+    }
+
+    fn name_of(&self, context: &RequestContext<'_>, entity_id: &str) -> Option<String> {
+        let providers = &self.inner.providers;
+        let found = providers.known(&context.sso.services, entity_id, context.now());
+        Some(
+            Application::from(found.ok()?)
+                .shown(&context.languages(), "")
+                .name,
+        )
     }
 
     fn stop(&self, context: &RequestContext<'_>, errand: &str, is_partial: bool) -> Option<Stop> {
@@ -155,7 +188,39 @@ impl Answer {
 
 impl Onward for Answer {
     fn send(&self, context: &RequestContext<'_>, granted: &Granted<'_>) -> Response {
-        self.assert(context, granted.session)
+        if self.request.takes(granted.session.tgt.authenticated_at) {
+            return self.assert(context, granted.session);
+        }
+        // The address of the page has come to a browser with an older session.
+        match self.request.forced(context, true) {
+            Some(flow) => context.redirect(&context.login_page(&flow)),
+            None => context.error(ErrorKind::Request),
+        }
+    }
+
+    fn discloses(
+        &self,
+        context: &RequestContext<'_>,
+        person: &Principal,
+        typed: WallMs,
+    ) -> Option<Disclosure> {
+        self.request
+            .takes(typed)
+            .then(|| self.notice(context, person))?
+    }
+
+    fn recipient(&self, context: &RequestContext<'_>) -> Option<(ServiceInfo, &str)> {
+        let consumer = self.request.consumer.as_str();
+        Some((
+            self.application.shown(&context.languages(), consumer),
+            consumer,
+        ))
+    }
+
+    fn after_password(&self, context: &RequestContext<'_>) -> Option<FlowState> {
+        self.request
+            .force
+            .then(|| self.request.forced(context, false))?
     }
 
     fn send_back(&self, context: &RequestContext<'_>, _: NoTicket) -> Response {

@@ -233,6 +233,7 @@ impl Saml {
             contexts: Vec::new(),
             passive: false,
             force: false,
+            was_forced: false,
             received: context.sso.tickets.now(),
         };
         Ok(Checked {

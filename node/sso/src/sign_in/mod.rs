@@ -159,6 +159,7 @@ impl Sso {
             OTHER_GRANTS,
             OFFLINE_ACCESS,
             consents::KNOWN_AS,
+            consents::TELLS,
         ];
         let known: Vec<&str> = of_factors.chain(own).collect();
         self.tickets.reads(&known);

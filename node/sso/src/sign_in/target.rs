@@ -19,6 +19,7 @@ use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
 use castor_web::flow::FlowState;
 use castor_web::form::FormError;
+use castor_web::pages::ServiceInfo;
 
 /// A protocol by which applications send people to the login page.
 pub(crate) trait Protocol: Debug + Send + Sync {
@@ -28,6 +29,11 @@ pub(crate) trait Protocol: Debug + Send + Sync {
         context: &RequestContext<'_>,
         flow: &FlowState,
     ) -> Option<Result<Target, LoginRefusal>>;
+
+    /// What people read as the name of an application of which they were told; `None` if it is unknown, or of another protocol.
+    fn name_of(&self, _context: &RequestContext<'_>, _application: &str) -> Option<String> {
+        None
+    }
 
     /// Writes the message of an errand after a logout. `is_partial` says whether some applications or nodes do not know
     /// of the logout. `None` if it is an errand of another protocol, or cannot be done now.
@@ -49,13 +55,19 @@ pub(crate) trait Onward: Debug + Send + Sync {
     /// Goes back to the application without a ticket.
     fn send_back(&self, context: &RequestContext<'_>, why: NoTicket) -> Response;
 
-    /// What the application learns about somebody who typed the password at this time; `None` if nobody has to allow it.
+    /// What the application learns about somebody who typed the password at this time; `None` if nobody has to allow it, or to
+    /// be told.
     fn discloses(
         &self,
         _context: &RequestContext<'_>,
         _person: &Principal,
         _typed: WallMs,
     ) -> Option<Disclosure> {
+        None
+    }
+
+    /// What people read about the application beside what it learns, and the address that gets it; `None` if the definition says it.
+    fn recipient(&self, _context: &RequestContext<'_>) -> Option<(ServiceInfo, &str)> {
         None
     }
 
@@ -136,6 +148,12 @@ impl Target {
 }
 
 impl RequestContext<'_> {
+    /// What people read as the name of an application of which they were told.
+    pub fn name_of_noticed(&self, application: &str) -> Option<String> {
+        let mut protocols = self.sso.protocols.iter();
+        protocols.find_map(|protocol| protocol.name_of(self, application))
+    }
+
     /// Records that no definition covers an application.
     pub(crate) fn not_registered(&self, address: &str) -> LoginRefusal {
         self.audit_refusal(

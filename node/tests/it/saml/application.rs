@@ -132,6 +132,16 @@ impl Stage {
     }
 
     async fn begin(
+        wiki: (&str, &str),
+        settings: Vec<(&'static str, &'static str)>,
+        documents: bool,
+    ) -> Self {
+        Self::of_nodes(1, wiki, settings, documents).await
+    }
+
+    /// Only a single node can keep documents.
+    pub(super) async fn of_nodes(
+        nodes: usize,
         (metadata, fields): (&str, &str),
         settings: Vec<(&'static str, &'static str)>,
         documents: bool,
@@ -151,7 +161,7 @@ impl Stage {
             documents,
             ..Options::default()
         };
-        let cluster = Cluster::start(1, options).await;
+        let cluster = Cluster::start(nodes, options).await;
         let stage = Self {
             cluster,
             _folder: folder,
@@ -179,8 +189,9 @@ impl Stage {
     /// Signs with these keys, and reads metadata again.
     pub(super) fn refresh(&self, keys: &[StoredKey]) {
         let keys: Vec<_> = keys.iter().map(|key| key.to_text().into()).collect();
-        let node = &self.cluster.nodes[0];
-        node.saml.refresh(&keys, &node.sso.services, now());
+        for node in &self.cluster.nodes {
+            node.saml.refresh(&keys, &node.sso.services, now());
+        }
     }
 
     pub(super) async fn get(&self, browser: &mut Browser, path: &str) -> Answer {

@@ -11,7 +11,9 @@ use castor_saml::signature::sign;
 use castor_saml::xml::{Element, Limits, read};
 use jiff::SignedDuration;
 
-use super::application::{CLIENT_CONSUMER, CONSUMER, ECP, Stage, foreign_key, now, own_key};
+use super::application::{
+    CLIENT_CONSUMER, CONSUMER, ECP, Stage, WIKI, foreign_key, metadata, now, own_key,
+};
 use super::contexts::{MULTI_FACTOR, request, told_by};
 use crate::util::{Answer, Browser};
 
@@ -161,4 +163,14 @@ async fn a_program_gets_no_further_than_the_person_may() {
         let session = "TICKET_GRANTING_TICKET_CREATED".to_owned();
         assert!(!stage.cluster.actions(0).contains(&session), "{members}");
     }
+}
+
+#[tokio::test]
+async fn a_program_gets_no_notice() {
+    let set = vec![("saml.attribute_notice", "true")];
+    let stage = Stage::of(&metadata(WIKI, ""), &super::notice::releases(""), set).await;
+    let answer = stage
+        .bring(&enveloped(&wanted(&[]), &own_key()), Some(RIGHT))
+        .await;
+    assert!(answer.body.contains("casuser@example.edu"), "{answer:?}");
 }

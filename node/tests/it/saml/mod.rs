@@ -7,6 +7,7 @@ mod definitions;
 mod fetched;
 mod fields;
 mod keys;
+mod notice;
 mod refusals;
 mod sign_in;
 mod sign_out;

@@ -1,4 +1,6 @@
-//! The page that asks whether an application may learn something about a person.
+//! The pages that say what an application learns about a person: one asks whether it may, the other only tells.
+
+use std::collections::BTreeSet;
 
 use minijinja::context;
 use minijinja::value::{Serde, Value};
@@ -9,19 +11,25 @@ use crate::messages::{self, Texts};
 /// How many values of one kind are shown at once. People can be in hundreds of groups.
 const VALUES: usize = 5;
 
-/// What an application learns, and the text that names it. Names are without underscores and in lower case; directories have
-/// others than OpenID Connect.
-const NAMED: [(&str, &[&str]); 18] = [
+/// What an application learns, and the text that names it. Names are without underscores and hyphens, and in lower case;
+/// directories and SAML have others than OpenID Connect.
+const NAMED: [(&str, &[&str]); 44] = [
     (
         "learns_user_name",
         &["sub", "preferredusername", "uid", "samaccountname"],
     ),
     ("learns_pseudonym", &["pseudonym"]),
-    ("learns_name", &["name", "displayname", "cn"]),
+    (
+        "learns_name",
+        &["name", "displayname", "cn", "noredupersonlegalname"],
+    ),
     ("learns_given_name", &["givenname"]),
     ("learns_family_name", &["familyname", "sn", "surname"]),
-    ("learns_nickname", &["nickname"]),
-    ("learns_email", &["email", "mail"]),
+    ("learns_nickname", &["nickname", "edupersonnickname"]),
+    (
+        "learns_email",
+        &["email", "mail", "emailaddress", "maillocaladdress"],
+    ),
     ("learns_email_verified", &["emailverified"]),
     ("learns_phone", &["phonenumber", "telephonenumber"]),
     ("learns_phone_verified", &["phonenumberverified"]),
@@ -35,22 +43,81 @@ const NAMED: [(&str, &[&str]); 18] = [
             "edupersonprimaryaffiliation",
         ],
     ),
-    ("learns_birthdate", &["birthdate"]),
+    ("learns_birthdate", &["birthdate", "schacdateofbirth"]),
     ("learns_gender", &["gender"]),
     ("learns_language", &["locale", "preferredlanguage"]),
     ("learns_time_zone", &["zoneinfo"]),
     ("learns_picture", &["picture", "jpegphoto"]),
+    (
+        "learns_principal_name",
+        &["edupersonprincipalname", "eppn", "upn", "userprincipalname"],
+    ),
+    ("learns_identifier", &["nameid"]),
+    ("learns_lasting_id", &["subjectid", "edupersonuniqueid"]),
+    ("learns_own_id", &["pairwiseid", "edupersontargetedid"]),
+    (
+        "learns_entitlements",
+        &["edupersonentitlement", "entitlements"],
+    ),
+    ("learns_assurance", &["edupersonassurance"]),
+    ("learns_orcid", &["edupersonorcid"]),
+    (
+        "learns_institution",
+        &[
+            "o",
+            "schachomeorganization",
+            "organizationname",
+            "noreduorgacronym",
+            "edupersonorgdn",
+        ],
+    ),
+    ("learns_institution_kind", &["schachomeorganizationtype"]),
+    (
+        "learns_department",
+        &[
+            "ou",
+            "department",
+            "departmentnumber",
+            "edupersonorgunitdn",
+            "edupersonprimaryorgunitdn",
+        ],
+    ),
+    ("learns_student_number", &["schacpersonaluniquecode"]),
+    ("learns_employee_number", &["employeenumber"]),
+    ("learns_employee_type", &["employeetype"]),
+    ("learns_title", &["title"]),
+    ("learns_initials", &["initials"]),
+    ("learns_city", &["l", "locality"]),
+    ("learns_region", &["st", "region"]),
+    ("learns_street", &["street", "streetaddress"]),
+    ("learns_postal_code", &["postalcode"]),
+    ("learns_mobile", &["mobile"]),
+    ("learns_pronouns", &["edupersondisplaypronouns"]),
+    ("learns_earlier_names", &["edupersonprincipalnameprior"]),
+    (
+        "learns_national_id",
+        &[
+            "schacpersonaluniqueid",
+            "noredupersonnin",
+            "personalidentitynumber",
+        ],
+    ),
+    ("learns_status", &["schacuserstatus"]),
+    ("learns_statistics", &["edupersonanalyticstag"]),
+    ("learns_country", &["c", "co", "schaccountryofresidence"]),
 ];
 
 /// The key of the text that names what an application learns; what has none stands for itself.
 pub fn learns(name: &str) -> &str {
-    let plain = name.replace('_', "").to_ascii_lowercase();
+    // Such as `urn:mace:dir:attribute-def:mail`, or the addresses by which Microsoft names its claims.
+    let last = name.rsplit([':', '/']).next().unwrap_or(name);
+    let plain = last.replace(['_', '-'], "").to_ascii_lowercase();
     let mut known = NAMED.iter();
     let found = known.find(|(_, names)| names.contains(&plain.as_str()));
     found.map_or(name, |(key, _)| key)
 }
 
-/// Asks whether an application may learn something.
+/// What an application learns, for the question and for the notice.
 #[derive(Debug, Clone, Default)]
 pub struct ConsentPage {
     /// Value of the hidden field `execution`.
@@ -79,6 +146,7 @@ impl ConsentPage {
             service => Value::from(Serde(&self.service)),
             address => self.address.as_str(),
             consent_text => emphasised(texts, "consent_text", &self.service.name),
+            notice_text => emphasised(texts, "attribute_notice_text", &self.service.name),
             facts => facts(texts, &self.facts),
             lasts => self.lasts,
             flow_fields => Value::from_safe_string(self.allow_fields()),
@@ -106,7 +174,12 @@ pub(super) fn facts(texts: &Texts, facts: &[(String, Vec<String>)]) -> Vec<Value
             others => others.join(", "),
         }
     };
-    facts.iter().map(fact).collect()
+    // An application may get the same under several names.
+    let mut seen = BTreeSet::new();
+    let distinct = facts
+        .iter()
+        .filter(|(name, values)| seen.insert((learns(name), values)));
+    distinct.map(fact).collect()
 }
 
 /// A value in words.

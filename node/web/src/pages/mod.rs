@@ -250,6 +250,8 @@ pub enum Page {
     Warn(Box<WarnPage>),
     /// Asks whether an application may learn something.
     Consent(Box<ConsentPage>),
+    /// Says what an application learns, without a question.
+    AttributeNotice(Box<ConsentPage>),
     /// Says that the password expires soon.
     Expiring(Box<ExpiringPage>),
     /// Asks for a new password.
@@ -311,6 +313,7 @@ impl Look {
             }
             Page::Warn(warn) => ("warn.html", warn_context(warn, &own_url("login"), texts)),
             Page::Consent(page) => ("consent.html", page.context(texts)),
+            Page::AttributeNotice(page) => ("attribute_notice.html", page.context(texts)),
             Page::Expiring(page) => ("expiring.html", page.context(texts)),
             Page::NewPassword(page) => ("new_password.html", page.context(texts)),
             Page::Factor(page) => ("factor.html", page.context(texts)),

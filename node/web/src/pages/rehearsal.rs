@@ -55,6 +55,10 @@ fn rehearse_in(look: &Look, wanted: &LanguageWishes<'_>) -> Result<(), WebError>
     let says = "consent.html: it must place {{ flow_fields }} and {{ refuse_fields }} in forms of their own, or people \
                 cannot answer";
     expect(&consent, &[full_consent().allow_fields(), refuse], says)?;
+    let told = render(&Page::AttributeNotice(Box::new(full_consent())))?;
+    let says =
+        "attribute_notice.html: the form must place {{ flow_fields }}, or people cannot continue";
+    expect(&told, &[full_consent().allow_fields()], says)?;
     let expiring = render(&Page::Expiring(Box::new(full_expiring())))?;
     let fields = flow_fields(&full_expiring().execution, "proceed");
     let says = "expiring.html: the form must place {{ flow_fields }}, or people cannot continue";
@@ -105,6 +109,7 @@ pub(super) fn plain_pages() -> Vec<Page> {
         Page::Login(Box::default()),
         Page::Warn(Box::default()),
         Page::Consent(Box::default()),
+        Page::AttributeNotice(Box::default()),
         Page::Factor(Box::new(FactorPage {
             parts: vec![("code", Part::default()), ("key", Part::default())],
             ..FactorPage::default()

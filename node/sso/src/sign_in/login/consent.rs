@@ -6,7 +6,7 @@ use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
 use tokio::time::timeout;
 
-use crate::consents::{Disclosure, KNOWN_AS};
+use crate::consents::{Disclosure, KNOWN_AS, noticed};
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::Target;
 use castor_authn::Identity;
@@ -46,8 +46,11 @@ impl RequestContext<'_> {
     pub(super) async fn allow(&self, person: &str, disclosed: &Disclosure) {
         let names = disclosed.attributes.iter().map(|(name, _)| name.as_str());
         let names = names.collect::<Vec<_>>().join(", ");
-        let what = format!("{}: {names}", disclosed.application);
-        self.audit(Action::ConsentGiven, Some(person), what);
+        let (action, application) = match noticed(&disclosed.application) {
+            Some(application) => (Action::NoticeConfirmed, application),
+            None => (Action::ConsentGiven, disclosed.application.as_str()),
+        };
+        self.audit(action, Some(person), format!("{application}: {names}"));
         let Some(consents) = self.sso.consents.clone() else {
             return;
         };
@@ -56,7 +59,7 @@ impl RequestContext<'_> {
         let storing = tokio::spawn(async move {
             let identity = authn.identify(&person).await;
             if let Err(error) = consents.allow(&person, &identity, allowed).await {
-                tracing::warn!(%error, "a consent was not stored, so the person will be asked again");
+                tracing::warn!(%error, "a consent or a notice was not stored, so the person will see the page again");
             }
         });
         let _ = timeout(PATIENCE, storing).await;

@@ -1,4 +1,5 @@
-//! Asks before going on to an application: people who chose this (`warn`), and those who have to allow what it learns.
+//! Asks before going on to an application: people who chose this (`warn`), and those who have to allow what it learns, or
+//! to be told of it.
 //!
 //! Any node knows whether to ask: the choice is in a cookie, and the cluster keeps what people allow. The page has a form that sends
 //! `_eventId=proceed`, and one for consent also `refuse`. They are accepted only if they come from Castor's own page, the sealed state
@@ -12,7 +13,7 @@ use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 
 use super::{LoginRequest, SIGNED_IN, action, service_info};
-use crate::consents::{Disclosure, LASTING};
+use crate::consents::{Disclosure, LASTING, noticed};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{NoTicket, Target};
 use castor_cluster::tickets::Session;
@@ -38,7 +39,7 @@ pub(crate) enum Consent {
 enum Question {
     /// Whether to go on at all, because the user wants to be asked.
     Proceed,
-    /// Whether the application may learn this.
+    /// Whether the application may learn this. A notice has only one answer.
     Allow(Disclosure),
 }
 
@@ -120,14 +121,16 @@ impl RequestContext<'_> {
             Consent::Unclear(status) => status,
             Consent::NotAsked | Consent::Given(_) => StatusCode::OK,
         };
-        let service = service_info(&target.registered);
+        let usual = || (service_info(&target.registered), target.address.as_str());
+        let own = matches!(question, Question::Allow(_)).then(|| target.onward.recipient(self));
+        let (service, address) = own.flatten().unwrap_or_else(usual);
         let needs = Needs {
             leads_to: asked.leads_to(),
             picture: service.logo.clone(),
             ..Needs::default()
         };
         let cookie = self.proof(&execution, None);
-        let (action, address) = (self.action(&asked.flow), origin_of(&target.address));
+        let (action, address) = (self.action(&asked.flow), origin_of(address));
         let page = match question {
             Question::Proceed => Page::Warn(Box::new(WarnPage {
                 execution,
@@ -136,15 +139,21 @@ impl RequestContext<'_> {
                 address: address.to_owned(),
                 username: session.tgt.principal.id.clone(),
             })),
-            Question::Allow(disclosed) => Page::Consent(Box::new(ConsentPage {
-                execution,
-                action,
-                service,
-                address: address.to_owned(),
-                lasts: disclosed.scopes.contains(LASTING),
-                shown: format!("{:016x}", disclosed.digest()),
-                facts: disclosed.attributes,
-            })),
+            Question::Allow(disclosed) => {
+                let kind = match noticed(&disclosed.application) {
+                    Some(_) => Page::AttributeNotice,
+                    None => Page::Consent,
+                };
+                kind(Box::new(ConsentPage {
+                    execution,
+                    action,
+                    service,
+                    address: address.to_owned(),
+                    lasts: disclosed.scopes.contains(LASTING),
+                    shown: format!("{:016x}", disclosed.digest()),
+                    facts: disclosed.attributes,
+                }))
+            }
         };
         let mut response = self.page(status, &page, &needs);
         set_cookie(&mut response, cookie);
@@ -202,7 +211,7 @@ impl RequestContext<'_> {
 }
 
 /// Scheme and host of a service URL, which users recognise. A URL without a host is returned whole.
-fn origin_of(url: &str) -> &str {
+pub(crate) fn origin_of(url: &str) -> &str {
     let host = url.find("://").map_or(url.len(), |at| at + 3);
     let rest = url.get(host..).unwrap_or_default();
     let end = rest.find(['/', '?', '#', ';']).unwrap_or(rest.len());

@@ -1,0 +1,99 @@
+//! What people read about an application: what its metadata says, in their language.
+//!
+//! A browser that loads a picture tells its host of the visit. So a logo of the metadata is shown only if it stands there itself, or
+//! is on the host that gets the response anyway.
+
+use castor_saml::metadata::Texts;
+
+use super::application::Application;
+use crate::sign_in::login::service_info;
+use crate::sign_in::login::warn::origin_of;
+use castor_web::language::{LanguageWishes, Tag};
+use castor_web::pages::ServiceInfo;
+
+impl Application {
+    /// What a page shows of this application, which takes the response at `consumer`.
+    pub(super) fn shown(&self, languages: &LanguageWishes<'_>, consumer: &str) -> ServiceInfo {
+        let (provider, languages) = (&self.provider, languages.tags());
+        let text = |texts| in_language(texts, &languages).map(str::to_owned);
+        // The name and the pages of a definition for a whole federation are not those of this application.
+        let pattern = self.registered.service_id.replace('\\', "");
+        let own = match pattern.contains(&provider.entity_id) {
+            true => service_info(&self.registered),
+            false => ServiceInfo {
+                name: provider.entity_id.clone(),
+                ..ServiceInfo::default()
+            },
+        };
+        let logos = provider.logos.iter();
+        let logos = logos.filter(|logo| tells_nobody(&logo.url, consumer));
+        // The page has room for a square, and the smallest logos are icons for lists.
+        let logo = logos.max_by_key(|logo| logo.width.min(logo.height));
+        ServiceInfo {
+            name: text(&provider.display_names).unwrap_or(own.name),
+            description: text(&provider.descriptions).or(own.description),
+            logo: logo.map(|logo| logo.url.clone()).or(own.logo),
+            information_url: text(&provider.information_urls).or(own.information_url),
+            privacy_url: text(&provider.privacy_urls).or(own.privacy_url),
+        }
+    }
+}
+
+fn tells_nobody(logo: &str, consumer: &str) -> bool {
+    let host = format!("{}/", origin_of(consumer));
+    let start = logo.get(..host.len()).unwrap_or_default();
+    logo.starts_with("data:") || start.eq_ignore_ascii_case(&host)
+}
+
+/// The text in the first of these languages that it has, else in English, else in any.
+fn in_language<'a>(texts: &'a Texts, languages: &[Tag]) -> Option<&'a str> {
+    let tagged = || {
+        texts
+            .iter()
+            .filter_map(|(tag, text)| Some((Tag::parse(tag)?, text)))
+    };
+    let english = Tag::parse("en");
+    let found = languages.iter().chain(&english).find_map(|wanted| {
+        let same = tagged().find(|(tag, _)| tag == wanted);
+        same.or_else(|| tagged().find(|(tag, _)| tag.language() == wanted.language()))
+    });
+    let found = found.map(|(_, text)| text);
+    found.or(texts.values().next()).map(String::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_is_in_the_first_language_of_the_person_that_it_has() {
+        for (has, wanted, expected) in [
+            ("de en sv", "fr sv de", Some("sv")),
+            ("de en", "de-AT en", Some("de")),
+            ("pt pt-BR", "pt-br", Some("pt-BR")),
+            ("de-CH en-GB", "fr", Some("en-GB")),
+            ("fi sv", "", Some("fi")),
+            ("", "de", None),
+        ] {
+            let texts = has.split_whitespace();
+            let texts = texts.map(|tag| (tag.to_owned(), tag.to_owned())).collect();
+            let tags: Vec<Tag> = wanted.split(' ').filter_map(Tag::parse).collect();
+            assert_eq!(in_language(&texts, &tags), expected, "{has}: {wanted}");
+        }
+    }
+
+    #[test]
+    fn no_third_host_is_asked_for_a_logo() {
+        for (logo, is_shown) in [
+            ("data:image/png;base64,AAAA", true),
+            ("https://WIKI.example.edu/logo.png", true),
+            ("https://cdn.example.com/logo.png", false),
+            ("https://wiki.example.edu.example.com/logo.png", false),
+            ("https://wiki.example.edu@example.com/logo.png", false),
+            ("https://wiki.example.edu;@example.com/logo.png", false),
+        ] {
+            let shown = tells_nobody(logo, "https://wiki.example.edu/acs");
+            assert_eq!(shown, is_shown, "{logo}");
+        }
+    }
+}
