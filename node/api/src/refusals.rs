@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::decisions::Decision;
+
 /// Selects refusals; a refusal must match every given field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -18,6 +20,10 @@ pub struct RefusalQuery {
     pub until: Option<u64>,
     /// Most refusals in the answer.
     pub limit: Option<usize>,
+    /// In place of refusals, the responses to SAML applications that have reasons for their attributes. A node of an earlier
+    /// release does not answer such a query.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub attributes: bool,
 }
 
 /// Why a request was refused.
@@ -55,6 +61,9 @@ pub struct Refusal {
     pub address: Option<String>,
     /// What stands for the person in the record, if no source knows the name.
     pub mask: Option<String>,
+    /// Why a SAML application got each attribute, or did not.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub decisions: Vec<Decision>,
 }
 
 /// What a search has found.

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::decisions::Decision;
+
 /// `GET /admin/v1/saml`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -72,6 +74,12 @@ pub struct Told {
     pub name_id: Option<NameId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attributes: Option<Vec<(String, Vec<String>)>>,
+    /// Why each attribute is there or is not.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub decisions: Vec<Decision>,
+    /// The ids of the definitions that cover the entity id, but whose metadata does not have it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub passed_over: Vec<i64>,
 }
 
 /// The name of a person in a SAML response, if the request wants no special one.

@@ -15,7 +15,7 @@ use castor_config::cluster_settings::{self, written};
 use castor_config::source::read_bounded;
 
 /// The settings among the documents of the cluster.
-const SETTINGS: Kind = Kind {
+pub(super) const SETTINGS: Kind = Kind {
     path: "settings",
     one: "setting",
     many: "settings",

@@ -67,7 +67,7 @@ pub use notice::{Moment, Note, WebNotice, WebNoticeText};
 pub use oidc::{Assigned, Oidc};
 pub use ops::Ops;
 pub use outbound::{HostSuffix, Outbound, ProxyUrl};
-pub use saml::Saml;
+pub use saml::{AttributeValue, AttributeValues, Saml, SubjectId};
 pub use services::Services;
 pub use source::Sources;
 pub use tickets::{Tickets, TicketsRememberMe, TicketsSt, TicketsTgt};

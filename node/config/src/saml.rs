@@ -1,6 +1,10 @@
 //! `[saml]`: the SAML 2 identity provider, and fields of SAML 1.1 answers.
 
+use std::path::Path;
+
 use super::schema::section;
+use super::source::toml_value;
+use super::value::{ListItem, Mismatch, Value, from_string};
 
 section! {
     /// [SAML applications](../operating/saml.md), and the answers at `/samlValidate`.
@@ -8,7 +12,8 @@ section! {
         /// Entity id of the SAML 2 identity provider. By default `http.public_url`, followed by `/idp`. One of these
         /// two keys must be set, because applications compare the addresses in SAML messages.
         entity_id: Option<String> = "", Shared;
-        /// Domains that may stand behind the `@` of people's attributes, for the metadata.
+        /// Domains that may stand behind the `@` of people's attributes, for the metadata. Castor puts the first one behind the
+        /// values that it [computes for federations](../operating/federation-attributes.md#attributes-that-castor-computes).
         scopes: Vec<String> = "", Shared;
         /// Whether well-known attributes get their official name, such as `urn:oid:0.9.2342.19200300.100.1.3`
         /// for `mail`. Applications that moved from a Shibboleth identity provider expect it.
@@ -16,9 +21,126 @@ section! {
         /// Whether people are [told once what an application learns](../operating/saml.md#tell-people-what-an-application-learns)
         /// about them. `consentPolicy` in a definition counts more.
         attribute_notice: bool = "false", Shared;
+        /// Values that people have in federations besides those of the directory: `NAME=VALUE` for everybody, or
+        /// `NAME=VALUE if ATTRIBUTE=VALUE`. For assurance, entitlements and the name of the institution.
+        attribute_values: AttributeValues = "", Shared;
+        /// What stands before the scope in `subject-id`: the SHA-256 of an attribute and the salt (`hashed`), or the attribute
+        /// itself (`plain`). A change makes everybody a stranger to services that know them by it.
+        subject_id: SubjectId = "hashed", Shared;
+        /// That attribute. It must never pass to another person. By default the one from which the definition makes pseudonyms.
+        subject_id_attribute: Option<String> = "", Shared;
         /// `Issuer` of the assertions at `/samlValidate`.
         issuer: String = "localhost", Shared;
         /// `AttributeNamespace` of every attribute in these assertions.
         attribute_namespace: String = "http://www.ja-sig.org/products/cas/", Shared;
+    }
+}
+
+/// How `subject-id` is made of an attribute.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubjectId {
+    /// The SHA-256 of its value and the salt.
+    Hashed,
+    /// Its value.
+    Plain,
+}
+
+impl Value for SubjectId {
+    const EXPECTED: &'static str = "one of \"hashed\", \"plain\"";
+
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+        from_string(value, |text| match text {
+            "hashed" => Ok(Self::Hashed),
+            "plain" => Ok(Self::Plain),
+            _ => Err(Mismatch::default()),
+        })
+    }
+}
+
+/// The entries of `saml.attribute_values`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AttributeValues(pub Vec<AttributeValue>);
+
+impl Value for AttributeValues {
+    const EXPECTED: &'static str = AttributeValue::EXPECTED_LIST;
+    const EMPTY_IS_A_VALUE: bool = true;
+
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+        Vec::from_toml(value, base).map(Self)
+    }
+
+    /// One entry, or a list as in the file. A comma separates nothing: the rest of a group's name would count for everybody.
+    fn text_to_toml(text: &str) -> toml::Value {
+        let one = || toml::Value::String(text.to_owned());
+        match text.trim() {
+            "" => toml::Value::Array(Vec::new()),
+            list if list.starts_with('[') => toml_value(list).unwrap_or_else(one),
+            _ => toml::Value::Array(vec![one()]),
+        }
+    }
+}
+
+/// A value that people have besides those of the directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AttributeValue {
+    /// The attribute that gets it.
+    pub attribute: String,
+    /// The value.
+    pub value: String,
+    /// The attribute and the value that somebody must have; `None` for everybody.
+    pub condition: Option<(String, String)>,
+}
+
+impl Value for AttributeValue {
+    const EXPECTED: &'static str =
+        "a text such as \"NAME=VALUE\" or \"NAME=VALUE if ATTRIBUTE=VALUE\"";
+
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+        let pair = |text: &str| {
+            let (name, value) = text.split_once('=').ok_or_else(Mismatch::default)?;
+            let (name, value) = (name.trim(), value.trim());
+            let is_whole = !name.is_empty() && !name.contains(' ') && !value.is_empty();
+            let pair = (name.to_owned(), value.to_owned());
+            is_whole.then_some(pair).ok_or_else(Mismatch::default)
+        };
+        from_string(value, |text| {
+            let (given, condition) = match text.split_once(" if ") {
+                Some((given, condition)) => (given, Some(pair(condition)?)),
+                None => (text, None),
+            };
+            let (attribute, value) = pair(given)?;
+            Ok(Self {
+                attribute,
+                value,
+                condition,
+            })
+        })
+    }
+}
+
+impl ListItem for AttributeValue {
+    const EXPECTED_LIST: &'static str = "a list such as [\"o=Example University\", \"eduPersonAffiliation=staff if memberOf=staff\"]";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_keeps_its_commas_on_the_command_line() {
+        let read = |text: &str| {
+            AttributeValues::from_toml(&AttributeValues::text_to_toml(text), Path::new(""))
+        };
+        let entry = "eduPersonAffiliation=staff if memberOf=cn=staff,dc=example";
+        let expected = AttributeValues(vec![AttributeValue {
+            attribute: "eduPersonAffiliation".to_owned(),
+            value: "staff".to_owned(),
+            condition: Some(("memberOf".to_owned(), "cn=staff,dc=example".to_owned())),
+        }]);
+        assert_eq!(read(entry).ok().as_ref(), Some(&expected));
+        assert_eq!(read(&format!("[\"{entry}\"]")).ok(), Some(expected));
+        for wrong in ["o", "o=", "o=U if staff", "[o=U, c=SE]"] {
+            assert!(read(wrong).is_err(), "{wrong}");
+        }
     }
 }

@@ -10,7 +10,7 @@
 //! - [`access`], [`handlers`], [`participation`]: who may use a service, and with which session
 //! - [`factors`]: second factors, and which a session has; [`contexts`]: what SAML calls them
 //! - [`demand`]: who needs one, and by which rule
-//! - [`release`]: which name and attributes it sees; [`key`]: what is encrypted for it
+//! - [`release`]: which name and attributes it sees; [`key`]: what is encrypted for it; [`official`]: what SAML calls attributes
 //! - [`proxy`]: whether it may proxy; [`saml`]: the terms for SAML 2 service providers; [`uploaded`]: their metadata
 //! - [`oidc`]: the terms for clients of OpenID Connect and OAuth 2, and what they learn; [`connect`]: connects one
 //! - [`service_url`]: the URL that an application names when it asks; [`dots`]: paths that browsers change
@@ -32,6 +32,7 @@ pub mod handlers;
 mod index;
 pub mod json;
 pub mod key;
+pub mod official;
 pub mod oidc;
 pub mod participation;
 pub mod pattern;

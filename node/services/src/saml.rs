@@ -13,6 +13,7 @@ use castor_saml::keys::{Certificate, KeyKind};
 use castor_saml::signature::Sha1;
 use jiff::SignedDuration;
 
+use super::official::{TARGETED_ID, usual};
 use super::pattern::Pattern;
 
 /// The terms under which a service provider is served.
@@ -255,6 +256,8 @@ pub struct NameIdTerms {
     pub sp_qualifier: Qualifier,
     /// Whether a transient name is the user name, too, and not a random one.
     pub names_user_when_transient: bool,
+    /// Whether request and metadata can choose only between a transient and a persistent name.
+    pub is_opaque: bool,
 }
 
 /// A qualifier of a name.
@@ -267,49 +270,6 @@ pub enum Qualifier {
     Omitted,
     /// This text.
     Text(String),
-}
-
-/// A pseudonym that the standard wants as a name and not as text.
-const TARGETED_ID: &str = "urn:oid:1.3.6.1.4.1.5923.1.1.1.10";
-
-/// What people call the attributes that federations agree on.
-const FRIENDLY: [(&str, &str); 19] = [
-    ("urn:oid:0.9.2342.19200300.100.1.1", "uid"),
-    ("urn:oid:0.9.2342.19200300.100.1.3", "mail"),
-    ("urn:oid:1.3.6.1.4.1.25178.1.2.9", "schacHomeOrganization"),
-    ("urn:oid:1.3.6.1.4.1.5923.1.1.1.1", "eduPersonAffiliation"),
-    ("urn:oid:1.3.6.1.4.1.5923.1.1.1.11", "eduPersonAssurance"),
-    ("urn:oid:1.3.6.1.4.1.5923.1.1.1.13", "eduPersonUniqueId"),
-    ("urn:oid:1.3.6.1.4.1.5923.1.1.1.16", "eduPersonOrcid"),
-    (
-        "urn:oid:1.3.6.1.4.1.5923.1.1.1.5",
-        "eduPersonPrimaryAffiliation",
-    ),
-    ("urn:oid:1.3.6.1.4.1.5923.1.1.1.6", "eduPersonPrincipalName"),
-    ("urn:oid:1.3.6.1.4.1.5923.1.1.1.7", "eduPersonEntitlement"),
-    (
-        "urn:oid:1.3.6.1.4.1.5923.1.1.1.9",
-        "eduPersonScopedAffiliation",
-    ),
-    (TARGETED_ID, "eduPersonTargetedID"),
-    ("urn:oid:2.16.840.1.113730.3.1.241", "displayName"),
-    ("urn:oid:2.16.840.1.113730.3.1.3", "employeeNumber"),
-    ("urn:oid:2.5.4.10", "o"),
-    ("urn:oid:2.5.4.11", "ou"),
-    ("urn:oid:2.5.4.3", "cn"),
-    ("urn:oid:2.5.4.4", "sn"),
-    ("urn:oid:2.5.4.42", "givenName"),
-];
-
-/// The official name of an attribute that federations agree on.
-pub fn official(usual: &str) -> Option<&'static str> {
-    let found = FRIENDLY.iter().find(|(_, friendly)| *friendly == usual);
-    found.map(|(urn, _)| *urn)
-}
-
-/// What people call an attribute with this official name.
-pub fn usual(official: &str) -> Option<&'static str> {
-    named(&FRIENDLY, official).copied()
 }
 
 /// How attributes are written, by the names under which they are released.
@@ -338,7 +298,7 @@ impl AttributeForms {
     /// The form of an attribute.
     pub fn of(&self, name: &str) -> AttributeForm<'_> {
         let friendly_name = named(&self.friendly_names, name).map(String::as_str);
-        let usual_type = (name == TARGETED_ID).then_some(ValueType::PersistentName);
+        let usual_type = (usual(name) == Some(TARGETED_ID)).then_some(ValueType::PersistentName);
         AttributeForm {
             name_format: named(&self.name_formats, name).map(String::as_str),
             friendly_name: friendly_name.or(usual(name)),

@@ -14,8 +14,8 @@ use super::access::{Access, Asking};
 use super::definition::{Protocol, Standing};
 use super::demand::{Demand, Entry, general};
 use super::registry::{Snapshot, Uncovered};
-use super::release::{AttributeRelease, Choice, Released};
-use castor_api::saml::NameId;
+use super::release::{AttributeRelease, Choice, Condition, Released};
+use castor_api::saml::{NameId, Told};
 use castor_config as config;
 use castor_oidc::claims::Names;
 
@@ -126,15 +126,26 @@ pub fn at(
     found(snapshot, (place.url, Protocol::Cas), definition, user, now)
 }
 
-/// Tries the SAML 2 service provider with this entity id. Its metadata is not looked at.
+/// Tries the SAML 2 service provider with this entity id. Its metadata is not looked at here: `told` is what a node says that
+/// has it.
 pub fn at_provider(
     snapshot: &Snapshot,
-    entity_id: &str,
+    (entity_id, told): (&str, Told),
     user: Option<TrialPerson>,
     now: WallMs,
 ) -> Found {
-    let definition = snapshot.service_provider(entity_id, &[]).cloned();
-    found(snapshot, (entity_id, Protocol::Saml), definition, user, now)
+    let definition = snapshot
+        .service_provider(entity_id, &told.passed_over)
+        .cloned();
+    let mut found = found(snapshot, (entity_id, Protocol::Saml), definition, user, now);
+    if let Some(person) = &mut found.person
+        && let (Some(released), Some(attributes)) = (&mut person.released, told.attributes)
+    {
+        person.name_id = told.name_id;
+        released.attributes = attributes;
+        released.decisions = told.decisions;
+    }
+    found
 }
 
 /// Tries the client of OpenID Connect or OAuth 2 with this id. It learns what it may ask for.
@@ -166,6 +177,7 @@ pub fn at_client(
                 user: told.subject,
                 attributes: claims.collect(),
                 authentication: false,
+                decisions: Vec::new(),
             })
         });
     Found {
@@ -298,12 +310,33 @@ pub fn releases(release: &AttributeRelease) -> String {
             format!("the claims of {}", own.scope.as_deref().unwrap_or_default())
         }
         Choice::Scope(own) => own.claims.join(", "),
+        Choice::Federation(federation) => federation.says(),
+        Choice::Requested { allowed, .. } if allowed.is_empty() => {
+            "what its metadata requests".to_owned()
+        }
+        Choice::Requested { allowed, .. } => {
+            format!("what its metadata requests of {}", allowed.join(", "))
+        }
         Choice::Extracted(rules) => {
             let names = rules.iter().map(|rule| rule.attribute.as_str());
             names.collect::<Vec<_>>().join(", ")
         }
     };
-    let policies = release.policies.iter().map(|policy| of(&policy.choice));
+    let policies = release.policies.iter().map(|policy| {
+        let says = of(&policy.choice);
+        match &policy.condition {
+            None | Some(Condition::EntityIds(_)) => says,
+            Some(Condition::EntityAttribute { values, .. }) => {
+                format!("{says} (with {})", values.join(" and "))
+            }
+            Some(Condition::Registrar(pattern)) => {
+                format!("{says} (registered by {})", pattern.as_str())
+            }
+            Some(Condition::Requester(pattern)) => {
+                format!("{says} (on behalf of {})", pattern.as_str())
+            }
+        }
+    });
     let said: Vec<String> = policies.filter(|says| !says.is_empty()).collect();
     said.join(", ")
 }

@@ -10,8 +10,8 @@ use serde_json::{Value as Json, json};
 
 use super::address::SPECIAL;
 use super::json::TEXT_MAX;
+use super::official;
 use super::pattern::{Extent, Pattern};
-use super::saml;
 
 /// The member of a definition that has the text.
 pub const METADATA: &str = "metadata";
@@ -192,11 +192,13 @@ pub fn named_by(attribute: &str) -> Json {
 /// The attributes that an application asks for, under their usual names, and whether it expects official ones.
 pub fn wishes(provider: &ServiceProvider) -> (Vec<String>, bool) {
     let asked = provider.requested_attributes.iter();
-    let usual = asked.map(|one| match (saml::usual(&one.name), &one.friendly_name) {
-        (Some(usual), _) => usual.to_owned(),
-        (None, Some(friendly)) if one.name.starts_with("urn:") => friendly.clone(),
-        (None, _) => one.name.clone(),
-    });
+    let usual = asked.map(
+        |one| match (official::usual(&one.name), &one.friendly_name) {
+            (Some(usual), _) => usual.to_owned(),
+            (None, Some(friendly)) if one.name.starts_with("urn:") => friendly.clone(),
+            (None, _) => one.name.clone(),
+        },
+    );
     let mut asked = provider.requested_attributes.iter();
     (
         usual.collect(),

@@ -192,7 +192,10 @@ fn operators(
     .with_doctor(shared.doctor.clone())
     .with_documents(shared.documents.clone())
     .with_questions(shared.questions.clone())
-    .with_saml(saml_report(shared), saml_trial(shared))
+    .with_saml(
+        saml_report(shared),
+        saml_trial(shared, Arc::clone(services)),
+    )
 }
 
 fn saml_report(shared: &Shared) -> SamlReport {
@@ -201,12 +204,14 @@ fn saml_report(shared: &Shared) -> SamlReport {
     Arc::new(move || saml.report(&live.load(), clock::timestamp(tickets.date_now())))
 }
 
-fn saml_trial(shared: &Shared) -> SamlTrial {
+fn saml_trial(shared: &Shared, services: Arc<Registry>) -> SamlTrial {
     let (saml, live) = (shared.saml.clone(), shared.live.clone());
     let tickets = shared.tickets.clone();
-    Arc::new(move |service, entity_id, person, released| {
+    Arc::new(move |service, entity_id, person| {
         let now = clock::timestamp(tickets.date_now());
-        saml.try_name((&live.load(), now), (service, entity_id), person, released)
+        let runtime = tokio::runtime::Handle::current();
+        runtime.block_on(saml.prepare_trial(&services, entity_id, now));
+        saml.try_visit((&live.load(), now), (service, entity_id), person)
     })
 }
 

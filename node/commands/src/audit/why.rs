@@ -25,6 +25,9 @@ pub(super) struct WhyArgs {
     /// Refused at least this long ago.
     #[arg(long, value_name = "AGE", value_parser = age)]
     until: Option<u64>,
+    /// In place of refusals, shows sign-ins to the services of a federation: why each attribute was released or held back.
+    #[arg(long)]
+    attributes: bool,
     /// Largest number of results, up to 4000.
     #[arg(long, default_value_t = 20)]
     limit: usize,
@@ -43,6 +46,7 @@ pub(super) fn run(args: &WhyArgs) -> Done {
         ("reference", args.reference.clone()),
         ("since", args.since.map(number)),
         ("until", args.until.map(number)),
+        ("attributes", args.attributes.then(|| true.to_string())),
         ("limit", Some(args.limit.to_string())),
     ];
     let path = format!("/admin/v1/refusals?{}", encode(&pairs));
@@ -63,6 +67,10 @@ pub(super) fn run(args: &WhyArgs) -> Done {
     }
     match (found.refusals.is_empty(), &args.reference) {
         (false, _) => Ok(()),
+        (true, None) if args.attributes => {
+            say("no such sign-in since the nodes have started");
+            Ok(())
+        }
         (true, None) => {
             say("no such refusal since the nodes have started");
             Ok(())
@@ -82,6 +90,7 @@ fn shown(refusal: &Refusal) -> String {
         first.push_str(&format!(" at {url}"));
     }
     lines.push(refusal.says.clone());
+    lines.extend(refusal.decisions.iter().map(ToString::to_string));
     if let Some(url) = &refusal.issued_for {
         lines.push(format!("issued for: {url}"));
     }

@@ -105,7 +105,7 @@ pub(super) fn run(args: &AddArgs) -> Done {
     Ok(())
 }
 
-fn attribute(name: &str) -> Result<String, String> {
+pub(super) fn attribute(name: &str) -> Result<String, String> {
     match name.trim() {
         "" => Err("an attribute has no name: write them as in mail,displayName".to_owned()),
         name => Ok(name.to_owned()),
@@ -141,7 +141,7 @@ fn former(known: &[Sent], provider: &ServiceProvider) -> Option<(String, Value, 
 }
 
 /// Applications can be connected before anybody can sign in to them.
-fn tell_what_is_missing(client: &Client) {
+pub(super) fn tell_what_is_missing(client: &Client) {
     let answer = client.get("/admin/v1/saml");
     let Ok(known) = answer.and_then(|answer| read_answer::<Report>(&answer)) else {
         return;

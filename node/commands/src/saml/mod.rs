@@ -1,6 +1,7 @@
-//! `castor saml list|add|keys|import|import-ids`.
+//! `castor saml list|add|federation|keys|import|import-ids`.
 
 mod add;
+mod federation;
 mod import_ids;
 mod looked_up;
 mod owners;
@@ -49,6 +50,9 @@ enum SamlCommand {
         becomes a part of the definition. castor services shows, changes and deletes it, and has its history."
     )]
     Add(add::AddArgs),
+    /// Connects the services of a federation.
+    #[command(subcommand)]
+    Federation(federation::FederationCommand),
     /// Changes the keys that sign.
     #[command(subcommand)]
     Keys(KeysCommand),
@@ -119,6 +123,7 @@ pub(super) fn run(args: &SamlArgs) -> Done {
     match &args.command {
         SamlCommand::List(asked) => list(asked),
         SamlCommand::Add(args) => add::run(args),
+        SamlCommand::Federation(command) => federation::run(command),
         SamlCommand::Import { folder, asked } => import(folder, asked),
         SamlCommand::ImportIds(args) => import_ids::run(args),
         SamlCommand::Keys(KeysCommand::Init { bits, days, asked }) => {

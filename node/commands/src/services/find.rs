@@ -14,6 +14,7 @@ use crate::client::{Client, NodeArgs};
 use crate::source::SourceArgs;
 use crate::table::{harmless, table};
 use crate::{Done, Failure, print, print_json, say};
+use castor_api::saml::Told;
 use castor_authn::file::FileAuthenticator;
 use castor_config::clock::Clock;
 use castor_config::{self as config, Config};
@@ -102,29 +103,28 @@ pub(crate) fn find_provider(
     user: Option<TrialPerson>,
 ) -> Result<Found, Failure> {
     let clock = Clock::system();
-    let known = user.as_ref().and_then(|user| user.known.clone());
-    let mut found = trial::at_provider(&definitions(config)?, entity_id, user, clock.wall_ms());
-    let service = found.definition.as_ref().ok();
-    found.problem =
-        service.and_then(|one| castor_metadata::problem(one, entity_id, clock.timestamp()));
-    if let (Some(person), Some((known, _))) = (&mut found.person, known)
-        && let Some(released) = &mut person.released
+    let snapshot = definitions(config)?;
+    let is_covered = snapshot.service_provider(entity_id, &[]).is_ok();
+    let mut told = Told::default();
+    if let Some((person, _)) = user
+        .as_ref()
+        .and_then(|user| user.known.as_ref())
+        .filter(|_| is_covered)
     {
         let socket = Some(config.ops.admin_socket.clone());
         let client = Client::new(&NodeArgs::new(socket, PathBuf::new()))?;
-        match known::name_at(&client, entity_id, &known) {
-            Ok(told) => {
-                person.name_id = told.name_id;
-                if let Some(attributes) = told.attributes {
-                    released.attributes = attributes;
-                }
-            }
+        match known::name_at(&client, entity_id, person) {
+            Ok(answer) => told = answer,
             Err(error) => say(&format!(
                 "{entity_id} may know {} by another name, which only a running node can tell: {error:#}",
-                person.name
+                person.id
             )),
         }
     }
+    let mut found = trial::at_provider(&snapshot, (entity_id, told), user, clock.wall_ms());
+    let service = found.definition.as_ref().ok();
+    found.problem =
+        service.and_then(|one| castor_metadata::problem(one, entity_id, clock.timestamp()));
     Ok(found)
 }
 
@@ -212,6 +212,9 @@ pub(crate) fn as_text(found: &Found) -> String {
         for (name, values) in &released.attributes {
             let _ = writeln!(out, "{}: {}", harmless(name), harmless(&values.join(", ")));
         }
+        for decision in &released.decisions {
+            let _ = writeln!(out, "{}", harmless(&decision.to_string()));
+        }
     }
     if let Some(demand) = found.person.as_ref().and_then(|one| one.demand.as_ref()) {
         let _ = writeln!(out, "second factor: {demand}");
@@ -244,6 +247,7 @@ pub(crate) fn as_json(url: &str, found: &Found) -> Value {
                 "says": demand.to_string(),
             })),
             "name_id": person.name_id,
+            "decisions": person.released.as_ref().map(|released| &released.decisions),
             "user_name_there": person.released.as_ref().map(|released| &released.user),
             "attributes": person.released.as_ref().map(|released| {
                 let attributes = released.attributes.iter();
@@ -349,10 +353,11 @@ mod tests {
             address: None,
             factors: Config::defaults().unwrap().factors,
         };
-        let found = trial::at_provider(&snapshot, "urn:mace:wiki", Some(user), 0);
+        let found =
+            trial::at_provider(&snapshot, ("urn:mace:wiki", Told::default()), Some(user), 0);
         assert!(as_text(&found).contains("Wiki"), "{found:?}");
         assert!(refusal(&found).unwrap().starts_with("lee is refused"));
-        let found = trial::at_provider(&snapshot, "urn:mace:other", None, 0);
+        let found = trial::at_provider(&snapshot, ("urn:mace:other", Told::default()), None, 0);
         assert_eq!(refusal(&found).unwrap(), "refused: no definition covers it");
     }
 

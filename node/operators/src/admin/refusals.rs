@@ -6,6 +6,7 @@
 //! learns no addresses of clients, and nothing about directories.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Extension, Query, State};
@@ -242,7 +243,7 @@ impl Admin {
             let names = (folded(meant), self.throttle.masks(user));
             (user, names, self.tickets_of(meant))
         });
-        let refused = self.audit.refusals().into_iter();
+        let refused = self.kept_for(query).into_iter();
         let found = refused.filter_map(|refused| {
             let mut refusal = fits(query, &refused, now).then(|| self.described(&refused))?;
             let Some((user, (name, masks), tickets)) = &person else {
@@ -268,6 +269,21 @@ impl Admin {
             Some(refusal)
         });
         found.take(limit_of(query)).collect()
+    }
+
+    /// What a search looks through, newest first. Attributes are held back all day, so such responses are shown only to those
+    /// who ask about something certain.
+    fn kept_for(&self, query: &RefusalQuery) -> Vec<Arc<Refused>> {
+        if query.attributes {
+            return self.audit.releases();
+        }
+        let mut kept = self.audit.refusals();
+        if query.user.is_some() || query.application.is_some() || query.reference.is_some() {
+            let releases = self.audit.releases().into_iter();
+            kept.extend(releases.filter(|one| one.why.reason == Reason::AttributesHeldBack));
+            kept.sort_by_key(|one| std::cmp::Reverse(one.when));
+        }
+        kept
     }
 
     /// The masked tickets that the sessions of a person remember, with the name and the date of issue.
@@ -299,6 +315,7 @@ impl Admin {
             request_id: event.request.clone(),
             ticket: why.ticket.clone(),
             age_ms: why.age_ms,
+            decisions: why.decisions.clone(),
             address: event.client.map(|address| address.to_string()),
         }
     }

@@ -15,21 +15,21 @@ use super::Admin;
 use super::access::Actor;
 use super::api::refusal;
 use super::documents::refused;
-use castor_api::saml::{Changed, Key, NameId, Report, Told};
+use castor_api::saml::{Changed, Key, Report, Told};
 use castor_cluster::documents::saml_key::{KeyState, StoredKey};
 use castor_cluster::documents::{Change, Documents, SAML_KEY, Seen};
+use castor_metadata::Unknown;
 use castor_ops::audit::Action;
 use castor_services::RegisteredService;
 use castor_services::attributes::Attributes;
-use castor_services::release::Released;
+use castor_services::registry::Snapshot;
 
 /// Says which SAML applications this node knows.
 pub type SamlReport = Arc<dyn Fn() -> Report + Send + Sync>;
 
-/// Replaces what a definition releases to a SAML application by what stands in the response, and says which name the person has
-/// there. Blocking.
+/// Says what a SAML application with this definition would be told of a person; `None` if it would get no response. Blocking.
 pub type SamlTrial = Arc<
-    dyn Fn(&Arc<RegisteredService>, &str, &Principal, &mut Released) -> Option<NameId>
+    dyn Fn(&Arc<RegisteredService>, &str, &Principal) -> Result<Option<Told>, Unknown>
         + Send
         + Sync,
 >;
@@ -215,13 +215,8 @@ pub(super) async fn try_visit(
     );
     let person = Principal { id, attributes };
     let trying = tokio::task::spawn_blocking(move || {
-        let service = admin.services.service_provider(&application, &[]).ok()?;
-        let mut released = service.release(&person, &application)?;
-        let name_id = admin.name_at((&service, &application), &person, &mut released)?;
-        Some(Told {
-            name_id: Some(name_id),
-            attributes: Some(released.attributes),
-        })
+        let snapshot = admin.services.snapshot();
+        admin.told(&snapshot, &application, &person)
     });
     // There is none if the application is not set up.
     let told = trying.await.ok().flatten();
@@ -234,14 +229,29 @@ fn no_such_key(id: &str) -> Response {
 }
 
 impl Admin {
-    /// The name of a person at a SAML application, to which the definition releases this. Blocking.
-    pub(crate) fn name_at(
+    /// What a SAML application would be told of a person, by the first definition whose metadata has it. `None` if none
+    /// has, or the identity provider is not set up. Blocking.
+    pub(crate) fn told(
         &self,
-        (service, entity_id): (&Arc<RegisteredService>, &str),
+        snapshot: &Snapshot,
+        entity_id: &str,
         person: &Principal,
-        released: &mut Released,
-    ) -> Option<NameId> {
-        self.saml_trial.as_ref()?(service, entity_id, person, released)
+    ) -> Option<Told> {
+        let trial = self.saml_trial.as_ref()?;
+        let mut passed_over = Vec::new();
+        loop {
+            let service = snapshot.service_provider(entity_id, &passed_over).ok()?;
+            match trial(service, entity_id, person) {
+                Ok(told) => {
+                    return Some(Told {
+                        passed_over,
+                        ..told?
+                    });
+                }
+                Err(Unknown::Elsewhere) => passed_over.push(service.id),
+                Err(_) => return None,
+            }
+        }
     }
 
     /// The name of an application whose definition wants one of the keys that go, and none of those that are left.

@@ -79,6 +79,12 @@ impl Line {
 
     fn refusal(&mut self, refused: &Refused) {
         let why = &refused.why;
+        // Whoever counts the lines with a reason counts refusals.
+        if !why.decisions.is_empty() {
+            self.0.extend_from_slice(b",\"decisions\":");
+            let _ = serde_json::to_writer(&mut self.0, &why.decisions);
+            return;
+        }
         let texts = [
             (",\"reference\":", &refused.reference),
             (",\"applicationUrl\":", &why.application),

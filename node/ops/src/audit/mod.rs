@@ -279,6 +279,8 @@ struct Inner {
     dropped: IntCounter,
     recent: Recent<Kept>,
     refusals: Recent<Refused>,
+    /// Apart from the refusals, which many sign-ins would replace.
+    releases: Recent<Refused>,
 }
 
 /// The way to the record; cheap to clone.
@@ -379,6 +381,7 @@ pub fn start_with(
         dropped,
         recent: Recent::events(),
         refusals: Recent::refusals(),
+        releases: Recent::releases(),
     }));
     audit.change(config)?;
     Ok(audit)
@@ -420,6 +423,7 @@ impl Audit {
             written: false,
             recent: inner.recent.clone(),
             refusals: inner.refusals.clone(),
+            releases: inner.releases.clone(),
             before: None,
         };
         // The present thread ends when it has written what is in its queue.
@@ -475,6 +479,11 @@ impl Audit {
     /// The newest refusals of this node since its start, newest first.
     pub fn refusals(&self) -> Vec<Arc<Refused>> {
         self.0.refusals.newest_first()
+    }
+
+    /// The newest SAML responses of this node that have decisions about attributes, newest first.
+    pub fn releases(&self) -> Vec<Arc<Refused>> {
+        self.0.releases.newest_first()
     }
 
     /// Opens the file again after a rotation; never waits.

@@ -16,6 +16,9 @@ pub const KEPT_MAX: usize = 1_000;
 /// Number of refusals that are kept besides. Each has up to 3 KiB, and usually a tenth of it.
 const REFUSALS_MAX: usize = 4_000;
 
+/// Number of SAML responses whose decisions about attributes are kept. Each has about 1 KiB, and 20 KiB at most.
+const RELEASES_MAX: usize = 4_000;
+
 /// An event as it was recorded.
 #[derive(Debug)]
 pub struct Kept {
@@ -50,6 +53,10 @@ impl Recent<Kept> {
 impl Recent<Refused> {
     pub(super) fn refusals() -> Self {
         Self::of(REFUSALS_MAX)
+    }
+
+    pub(super) fn releases() -> Self {
+        Self::of(RELEASES_MAX)
     }
 }
 

@@ -3,10 +3,15 @@
 //! A refusal is an ordinary event with some fields more. The newest refusals are also kept in memory by themselves, so
 //! that the many events of a busy node do not replace them.
 
+use castor_api::decisions::Decision;
+
 use super::{Event, line};
 
 /// Longest URL that is kept, in characters.
 const URL_CHARS_MAX: usize = 900;
+/// Most decisions about attributes that are kept of one response, and the longest text in one.
+const DECISIONS_MAX: usize = 80;
+const DECISION_CHARS_MAX: usize = 100;
 
 /// Declares the reasons, each with its name in the record and what to tell the support desk.
 macro_rules! reasons {
@@ -187,6 +192,12 @@ reasons! {
         "The application showed a code or token that is not good, so it got no tokens. Let the person open the application anew.",
     NoSamlResponse = "no_saml_response":
         "No response could be written. Look at the log of the node; `castor saml list` shows keys and applications.",
+    AttributesHeldBack = "attributes_held_back":
+        "The person was signed in, but the SAML application may miss attributes. `castor accounts test NAME --saml --service \
+         ENTITY-ID` shows what it would get now.",
+    AttributesReleased = "attributes_released":
+        "The person was signed in, and the SAML application got all that it may expect. If it misses something, ask its \
+         operators to request that in its metadata.",
     UnknownProxy = "unknown_proxy_granting_ticket":
         "The proxy-granting ticket is unknown or its session has ended. Let the person sign in again.",
 }
@@ -206,6 +217,8 @@ pub struct Why {
     pub ticket: Option<String>,
     /// Age of the ticket when it was refused, in milliseconds.
     pub age_ms: Option<u64>,
+    /// Why a SAML application got each attribute, or did not. With these, the request as a whole was served.
+    pub decisions: Vec<Decision>,
 }
 
 impl Why {
@@ -218,6 +231,19 @@ impl Why {
             issued_for: None,
             ticket: None,
             age_ms: None,
+            decisions: Vec::new(),
+        }
+    }
+
+    /// Why a SAML application got these attributes, and no others.
+    pub fn of_release(entity_id: &str, decisions: Vec<Decision>) -> Self {
+        let reason = match decisions.iter().any(Decision::may_hinder) {
+            true => Reason::AttributesHeldBack,
+            false => Reason::AttributesReleased,
+        };
+        Self {
+            decisions,
+            ..Self::new(reason, Some(entity_id))
         }
     }
 
@@ -248,6 +274,11 @@ impl Why {
         ];
         for url in urls.into_iter().flatten() {
             *url = line::masked(&line::cut(url, URL_CHARS_MAX));
+        }
+        self.decisions.truncate(DECISIONS_MAX);
+        let decisions = self.decisions.iter_mut();
+        for text in decisions.flat_map(|one| [&mut one.attribute, &mut one.detail]) {
+            *text = line::cut(text, DECISION_CHARS_MAX).into_owned();
         }
     }
 }

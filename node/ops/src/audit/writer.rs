@@ -24,6 +24,7 @@ pub(super) struct Writer {
     pub(super) written: bool,
     pub(super) recent: Recent<Kept>,
     pub(super) refusals: Recent<Refused>,
+    pub(super) releases: Recent<Refused>,
     /// Gets what an earlier output could not write, at its end.
     pub(super) before: Option<Receiver<Vec<String>>>,
 }
@@ -111,8 +112,10 @@ impl Writer {
                     busy = true;
                     self.write(action.name(), &json, when);
                     self.recent.keep(Kept { when, json });
-                    if let Some(refused) = refused {
-                        self.refusals.keep(*refused);
+                    match refused {
+                        Some(one) if one.why.decisions.is_empty() => self.refusals.keep(*one),
+                        Some(one) => self.releases.keep(*one),
+                        None => {}
                     }
                 }
                 Message::Reopen => {}

@@ -88,6 +88,13 @@ impl AuthnRequest {
         };
         Ok((request, other))
     }
+
+    /// The entity ids on whose behalf a proxy sends this request. Believe them only if it has a good signature.
+    pub fn requesters(request: &Element) -> impl Iterator<Item = &str> {
+        let scoping = request.children(PROTOCOL, "Scoping");
+        let ids = scoping.flat_map(|scoping| scoping.children(PROTOCOL, "RequesterID"));
+        ids.filter_map(|id| id.text().ok())
+    }
 }
 
 impl RequestedContext {

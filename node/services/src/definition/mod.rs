@@ -38,7 +38,7 @@ use super::oidc::OidcTerms;
 use super::participation::{Participation, SessionFacts};
 use super::pattern::{Extent, Needles, Pattern, TooHard};
 use super::proxy::ProxyPolicy;
-use super::release::{AttributeRelease, Choice, Released, UsernameProvider};
+use super::release::{AttributeRelease, Choice, Provider, Released, UsernameProvider};
 use super::saml::SamlTerms;
 use castor_config::text::look_alike;
 use castor_config::types::SignInProtocol;
@@ -48,6 +48,7 @@ pub use document::{Outline, hide_secrets, whole};
 pub use lifetimes::Lifetimes;
 pub use protocol::Protocol;
 pub use reader::{Finding, Report};
+pub use saml::FEDERATION_POLICY;
 pub use standing::Standing;
 
 /// How the ticket is sent to the application.
@@ -371,6 +372,7 @@ impl RegisteredService {
                 saml::warn_of_plain_text(fields, pattern);
             }
         }
+        saml::review(fields, self);
         if (self.saml.is_some() || self.oidc.is_some()) && self.proxy.may_proxy() {
             let says = "has no effect: only CAS applications can proxy";
             fields.warn_at("proxyPolicy", says);
@@ -414,7 +416,14 @@ impl RegisteredService {
     /// definition cannot make a user name for this principal; treat it as a refusal.
     pub fn release(&self, principal: &Principal, service: &str) -> Option<Released> {
         self.release
-            .to(principal, &self.username, (service, self.key()))
+            .to(principal, &self.username, (service, self.key()), None)
+    }
+
+    /// The same for a SAML application whose metadata is known.
+    pub fn release_to(&self, principal: &Principal, provider: &Provider<'_>) -> Option<Released> {
+        let service = (&*provider.metadata.entity_id, self.key());
+        self.release
+            .to(principal, &self.username, service, Some(provider))
     }
 
     /// The protocol with which browsers come in to it.

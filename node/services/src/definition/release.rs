@@ -4,18 +4,18 @@ use super::reader::{Fields, Unknown};
 use super::{Protocol, oidc, saml, scripted};
 use crate::pattern::{Extent, Pattern};
 use crate::release::{
-    AttributeRelease, Choice, Extraction, Filter, FilterRule, Merging, RESERVED_NAMES,
+    AttributeRelease, Choice, Condition, Extraction, Filter, FilterRule, Merging, RESERVED_NAMES,
     ReleasePolicy,
 };
-use crate::saml::EntityFilter;
 
 const SUPPORTED: &str = "supported are DenyAll, ReturnAll, ReturnAllowed, ReturnMapped, \
                          ReturnMultiMapped, ReturnLinked, ReturnStatic, ReturnEncrypted, \
                          PatternMatching and ChainingAttributeReleasePolicy";
 
-const FOR_PROVIDERS: &str = "a policy cannot look at the provider's metadata; write a definition with \
-                             ReturnAllowedAttributeReleasePolicy for the entity ids in question. Supported are the policies of \
-                             CAS applications, EduPersonTargetedId and PatternMatchingEntityIdAttributeReleasePolicy";
+const FOR_PROVIDERS: &str = "supported are the policies of CAS applications, and Federation, RefedsRS, InCommonRS, \
+                             AnonymousAccess, PseudonymousAccess, PersonalizedAccess, MetadataEntityAttributes, \
+                             MetadataRequestedAttributes, MetadataRegistrationAuthority, AuthnRequestRequesterId, \
+                             EduPersonTargetedId and PatternMatchingEntityIdAttributeReleasePolicy";
 
 /// `attributeReleasePolicy`; when absent, no attribute is released.
 pub(super) fn read(fields: &mut Fields<'_, '_>, protocol: Protocol) -> AttributeRelease {
@@ -76,8 +76,8 @@ fn member(
     authentication: &mut bool,
 ) -> Option<(i64, ReleasePolicy)> {
     let reserved = reserved_by(protocol);
-    let mut providers = None;
-    let Some(choice) = choice(&mut policy, class, protocol, &mut providers) else {
+    let mut condition = None;
+    let Some(choice) = choice(&mut policy, class, protocol, &mut condition) else {
         policy.abandon();
         return None;
     };
@@ -100,7 +100,7 @@ fn member(
         filter: filter.map(|(_, filter)| filter),
         principal_id_attribute: principal_id_attribute.filter(|_| !deny),
         notice,
-        providers,
+        condition,
     };
     Some((order, one))
 }
@@ -110,7 +110,7 @@ fn choice(
     policy: &mut Fields<'_, '_>,
     class: &str,
     protocol: Protocol,
-    providers: &mut Option<EntityFilter>,
+    condition: &mut Option<Condition>,
 ) -> Option<Choice> {
     let reserved = reserved_by(protocol);
     let is_provider = protocol == Protocol::Saml;
@@ -130,10 +130,15 @@ fn choice(
         "PatternMatchingAttributeReleasePolicy" => Choice::Extracted(extractions(policy)),
         "EduPersonTargetedIdAttributeReleasePolicy" if is_provider => saml::targeted_id(policy),
         "PatternMatchingEntityIdAttributeReleasePolicy" if is_provider => {
-            *providers = saml::entity_ids(policy);
+            *condition = saml::entity_ids(policy).map(Condition::EntityIds);
             Choice::Allowed(allowed(policy, reserved))
         }
         other => {
+            let of_federations = is_provider.then(|| saml::federation_policy(policy, other));
+            if let Some((choice, only_for)) = of_federations.flatten() {
+                *condition = only_for;
+                return Some(choice);
+            }
             let scope = (protocol == Protocol::Oidc).then(|| oidc::scope(policy, other));
             if let Some(scope) = scope.flatten() {
                 return Some(Choice::Scope(scope));
@@ -160,7 +165,7 @@ fn reserved_by(protocol: Protocol) -> Reserved {
     }
 }
 
-fn names(policy: &mut Fields<'_, '_>, key: &str) -> Vec<String> {
+pub(super) fn names(policy: &mut Fields<'_, '_>, key: &str) -> Vec<String> {
     let names = policy.texts(key).unwrap_or_default();
     if names.iter().any(|name| scripted(name)) {
         policy.error_at(

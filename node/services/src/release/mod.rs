@@ -3,21 +3,32 @@
 //! This happens at validation, with the definition that is then in force: each policy selects
 //! attributes, names them and filters their values; several policies are merged; the user name
 //! comes last, because it may be taken from the released attributes.
+//!
+//! Policies for SAML applications can also look at their metadata ([`provider`], [`federation`]). They see attributes that are
+//! [`computed`], and give reasons ([`decisions`]).
 
+mod computed;
+mod decisions;
+mod federation;
 mod filter;
+mod provider;
 mod username;
 
+use castor_api::decisions::{Decision, Rule};
 use castor_proto::ticket::Principal;
 
+pub use federation::{Category, Federation};
 pub use filter::{Filter, FilterRule};
+pub use provider::{CATEGORY, Condition, Provider};
 pub use username::{Encoding, PersistentId, UsernameCase, UsernameProvider, UsernameSource};
 
 use super::attributes::{self, Attributes};
 use super::factors::{self, DAY_PASS};
 use super::key::EncryptingKey;
+use super::official::{is_same, official, plain};
 use super::oidc::ScopeClaims;
 use super::pattern::Pattern;
-use super::saml::EntityFilter;
+use provider::Ground;
 
 /// Names of the CAS protocol's own elements: an attribute with such a name would corrupt the answer for
 /// clients.
@@ -43,6 +54,8 @@ pub struct Released {
     pub attributes: Attributes,
     /// Whether it also learns the facts about the sign-in.
     pub authentication: bool,
+    /// Why a SAML application gets each attribute or does not, if a policy looks at its metadata; and warnings of scopes.
+    pub decisions: Vec<Decision>,
 }
 
 /// Which attributes an application sees.
@@ -71,7 +84,7 @@ pub struct ReleasePolicy {
     /// Whether people are told what a SAML application learns; `None` if the settings decide.
     pub notice: Option<bool>,
     /// The service providers for which it releases anything; `None` for all applications.
-    pub providers: Option<EntityFilter>,
+    pub condition: Option<Condition>,
 }
 
 /// For whom, and for which application, attributes are released.
@@ -83,6 +96,8 @@ struct Recipient<'a> {
     key: Option<&'a EncryptingKey>,
     /// The user name there, once it is known.
     user: Option<&'a str>,
+    /// The SAML application, if a policy looks at it and its metadata is known.
+    provider: Option<&'a Provider<'a>>,
 }
 
 /// What happens to an attribute that two policies release.
@@ -120,6 +135,15 @@ pub enum Choice {
     Pseudonym(String, PersistentId),
     /// Nothing here: its claims come with a scope, see `RegisteredService::tell`.
     Scope(ScopeClaims),
+    /// What the categories and requests of a SAML application stand for.
+    Federation(Federation),
+    /// What the metadata of a SAML application requests.
+    Requested {
+        /// Whether `FriendlyName` says which attribute is meant, and not `Name`.
+        by_friendly_name: bool,
+        /// The attributes that it may request; empty for all.
+        allowed: Vec<String>,
+    },
 }
 
 /// Releases what a pattern finds in the values of an attribute; a value without a match is not
@@ -135,7 +159,12 @@ pub struct Extraction {
 }
 
 impl Choice {
-    fn of(&self, available: &Attributes, asked: Recipient<'_>) -> Attributes {
+    fn of(
+        &self,
+        available: &Attributes,
+        asked: Recipient<'_>,
+        decided: &mut Vec<Decision>,
+    ) -> Attributes {
         let mut chosen = Attributes::new();
         let values = |name: &str| attributes::get(available, name).map(<[String]>::to_vec);
         match self {
@@ -188,8 +217,48 @@ impl Choice {
             Self::Pseudonym(name, id) => {
                 chosen.push((name.clone(), vec![id.of(asked.principal, asked.service)]));
             }
+            Self::Federation(federation) => {
+                let of = |provider| federation.of(available, provider, decided);
+                return asked.provider.map(of).unwrap_or_default();
+            }
+            Self::Requested { .. } => {
+                return Self::Allowed(self.wanted(asked)).of(available, asked, decided);
+            }
         }
         chosen
+    }
+
+    /// The attributes that it releases if the person has them, as far as it names any.
+    fn wanted(&self, asked: Recipient<'_>) -> Vec<String> {
+        match self {
+            Self::Allowed(names) => names.clone(),
+            // Others are further spellings of these, which nobody misses.
+            Self::Linked(map) => {
+                let names = map.iter().map(|(name, _)| name);
+                names
+                    .filter(|name| official(plain(name)).is_some())
+                    .cloned()
+                    .collect()
+            }
+            Self::Requested {
+                by_friendly_name,
+                allowed,
+            } => {
+                let requested = asked
+                    .provider
+                    .iter()
+                    .flat_map(|one| &one.metadata.requested_attributes);
+                let names = requested.filter_map(|one| match by_friendly_name {
+                    true => one.friendly_name.clone(),
+                    false => Some(one.name.clone()),
+                });
+                let is_allowed = |name: &String| {
+                    allowed.is_empty() || allowed.iter().any(|one| is_same(one, name))
+                };
+                names.filter(is_allowed).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 }
 
@@ -217,12 +286,37 @@ impl Extraction {
 }
 
 impl ReleasePolicy {
-    fn apply(&self, available: &Attributes, asked: Recipient<'_>) -> Attributes {
-        let providers = self.providers.as_ref();
-        if providers.is_some_and(|providers| !providers.takes(asked.service)) {
+    fn apply(
+        &self,
+        available: &Attributes,
+        asked: Recipient<'_>,
+        decided: &mut Vec<Decision>,
+    ) -> Attributes {
+        let ground = match (&self.condition, &self.choice) {
+            (Some(condition), _) => condition.judge(asked.service, asked.provider),
+            (None, Choice::Requested { .. }) => Some(Ground::release(Rule::Requested, "")),
+            (None, _) => Some(Ground::DEFINITION),
+        };
+        let Some(ground) = ground else {
+            return Attributes::new();
+        };
+        let wanted = asked.provider.map(|_| self.choice.wanted(asked));
+        let wanted = wanted.iter().flatten();
+        if !ground.holds {
+            decided.extend(
+                wanted.map(|name| Decision::held_back(plain(name), ground.rule, ground.detail)),
+            );
             return Attributes::new();
         }
-        let mut chosen = self.choice.of(available, asked);
+        let mut chosen = self.choice.of(available, asked, decided);
+        if asked.provider.is_some() {
+            let names = chosen.iter().filter(|(_, values)| !values.is_empty());
+            decided.extend(
+                names.map(|(name, _)| Decision::released(name, ground.rule, ground.detail)),
+            );
+            // What is released in the end outweighs this.
+            decided.extend(wanted.map(|name| Decision::held_back(plain(name), Rule::NoValue, "")));
+        }
         if let (Some(name), Some(user)) = (&self.principal_id_attribute, asked.user)
             && attributes::get(&chosen, name).is_none()
         {
@@ -267,19 +361,85 @@ impl AttributeRelease {
         policies.any(|one| one.notice.unwrap_or(usually)) || (usually && self.policies.is_empty())
     }
 
+    /// Whether a policy looks at the metadata or the request of a SAML application. Only then are attributes computed.
+    pub fn reads_provider(&self) -> bool {
+        self.policies.iter().any(|policy| {
+            matches!(
+                policy.choice,
+                Choice::Federation(_) | Choice::Requested { .. }
+            ) || !matches!(policy.condition, None | Some(Condition::EntityIds(_)))
+        })
+    }
+
+    /// Whether a policy looks at something that counts only in signed metadata.
+    pub(crate) fn needs_signature(&self) -> bool {
+        let by_claims = |one: &Federation| {
+            !(one.categories.is_empty()
+                && one.requested_from.is_empty()
+                && one.registrars.is_empty())
+        };
+        self.federations().any(by_claims)
+            || self.conditions().any(|one| {
+                matches!(
+                    one,
+                    Condition::EntityAttribute { .. } | Condition::Registrar(_)
+                )
+            })
+    }
+
+    /// Castor's own policies for federations among its policies.
+    pub fn federations(&self) -> impl Iterator<Item = &Federation> {
+        self.policies
+            .iter()
+            .filter_map(|policy| match &policy.choice {
+                Choice::Federation(federation) => Some(federation),
+                _ => None,
+            })
+    }
+
+    fn conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.policies
+            .iter()
+            .filter_map(|policy| policy.condition.as_ref())
+    }
+
+    /// The entity categories for which it releases attributes, as metadata names them. One may come twice.
+    pub fn categories(&self) -> Vec<&str> {
+        let own = self.federations().flat_map(|one| &one.categories);
+        let own = own.flat_map(|category| category.uris().iter().copied());
+        let others = self.conditions().flat_map(|condition| match condition {
+            Condition::EntityAttribute { name, values, .. } if name == CATEGORY => {
+                values.as_slice()
+            }
+            _ => &[],
+        });
+        own.chain(others.map(String::as_str)).collect()
+    }
+
+    /// Of those on whose behalf a SAML application asks, the ones that make a difference: one for each policy at most.
+    pub fn requesters(&self, named: &[&str]) -> Vec<String> {
+        let found = self.conditions().filter_map(|condition| match condition {
+            Condition::Requester(pattern) => {
+                named.iter().find(|one| pattern.matches(one) == Ok(true))
+            }
+            _ => None,
+        });
+        found.map(|one| (*one).to_owned()).collect()
+    }
+
     /// Later policies of a chain also see what earlier ones released.
-    fn apply(&self, asked: Recipient<'_>) -> Attributes {
-        let mut released = Attributes::new();
+    fn apply(&self, own: &Attributes, asked: Recipient<'_>) -> (Attributes, Vec<Decision>) {
+        let (mut released, mut decided) = (Attributes::new(), Vec::new());
         for policy in &self.policies {
-            let mut available = asked.principal.attributes.clone();
+            let mut available = own.clone();
             for (name, values) in &released {
                 attributes::set(&mut available, name.clone(), values.clone());
             }
-            let more = policy.apply(&available, asked);
+            let more = policy.apply(&available, asked, &mut decided);
             self.merging.merge(&mut released, more);
         }
         released.retain(|(name, _)| name != DAY_PASS && !self.reserved.contains(&name.as_str()));
-        released
+        (released, decided)
     }
 
     /// What an application learns about a principal. It is named by its URL without `;jsessionid`, or its entity id. Attributes
@@ -289,21 +449,39 @@ impl AttributeRelease {
         principal: &Principal,
         username: &UsernameProvider,
         (service, key): (&str, Option<&EncryptingKey>),
+        provider: Option<&Provider<'_>>,
     ) -> Option<Released> {
+        let reads_provider = self.reads_provider();
         let asked = Recipient {
             principal,
             service,
             key,
             user: None,
+            provider: provider.filter(|_| reads_provider),
         };
-        let mut attributes = self.apply(asked);
+        let complete = |provider| computed::complete(principal, provider, username.generator());
+        let computed = asked.provider.map(complete);
+        let own = computed
+            .as_ref()
+            .map_or(&principal.attributes, |(all, _)| all);
+        let (mut attributes, mut decided) = self.apply(own, asked);
         let user = username.name(principal, &attributes, service, key)?;
         let names_user = |policy: &ReleasePolicy| policy.principal_id_attribute.is_some();
         if self.policies.iter().any(names_user) {
-            attributes = self.apply(Recipient {
-                user: Some(&user),
-                ..asked
-            });
+            let user = Some(user.as_str());
+            (attributes, decided) = self.apply(own, Recipient { user, ..asked });
+        }
+        let mut decisions = match asked.provider.zip(computed.as_ref()) {
+            Some((provider, (_, lacks))) => {
+                decisions::sum_up(&attributes, provider, decided, lacks)
+            }
+            None if reads_provider => vec![Decision::held_back("*", Rule::NoMetadata, "")],
+            None => Vec::new(),
+        };
+        // Who has set no scope and serves no federation has applications that compare none.
+        let scopes = provider.map(|provider| &provider.settings.scopes);
+        if let Some(scopes) = scopes.filter(|scopes| reads_provider || !scopes.is_empty()) {
+            decisions.extend(decisions::foreign_scopes(&attributes, scopes));
         }
         if self.authentication {
             let marks = factors::marks(&principal.attributes);
@@ -315,9 +493,12 @@ impl AttributeRelease {
             user,
             attributes,
             authentication: self.authentication,
+            decisions,
         })
     }
 }
 
+#[cfg(test)]
+mod federation_tests;
 #[cfg(test)]
 mod tests;

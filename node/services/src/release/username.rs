@@ -89,16 +89,21 @@ impl PersistentId {
             .attribute
             .as_ref()
             .and_then(|name| first(&principal.attributes, name));
+        self.of_value(own.unwrap_or(&principal.id), service, self.encoding)
+    }
+
+    /// The same for the value that stands for a person.
+    pub(super) fn of_value(&self, person: &str, service: &str, encoding: Encoding) -> String {
         let mut context = digest::Context::new(&digest::SHA1_FOR_LEGACY_USE_ONLY);
         if !service.trim().is_empty() {
             context.update(service.as_bytes());
             context.update(b"!");
         }
-        context.update(own.unwrap_or(&principal.id).as_bytes());
+        context.update(person.as_bytes());
         context.update(b"!");
         context.update(self.salt.replace('\n', " ").as_bytes());
         let digest = context.finish();
-        match self.encoding {
+        match encoding {
             Encoding::Base64 => STANDARD.encode(digest),
             Encoding::Base32 => base32(digest.as_ref()),
         }
@@ -106,7 +111,7 @@ impl PersistentId {
 }
 
 /// Base32 in upper case (RFC 4648). Without padding: a SHA-1 digest needs none.
-fn base32(bytes: &[u8]) -> String {
+pub(super) fn base32(bytes: &[u8]) -> String {
     const LETTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let fives = bytes.chunks(5).flat_map(|chunk| {
         let number = chunk
@@ -126,6 +131,21 @@ fn first<'a>(attributes: &'a [(String, Vec<String>)], name: &str) -> Option<&'a 
 }
 
 impl UsernameProvider {
+    /// Salt and source of the pseudonyms, if it makes any.
+    pub(super) fn generator(&self) -> Option<&PersistentId> {
+        match &self.source {
+            UsernameSource::Anonymous(generator) => Some(generator),
+            _ => None,
+        }
+    }
+
+    /// Whether it makes pseudonyms of an attribute that this person does not have.
+    pub fn lacks_source(&self, principal: &Principal) -> bool {
+        let attribute = self.generator().and_then(|one| one.attribute.as_ref());
+        let value = attribute.map(|name| first(&principal.attributes, name).unwrap_or_default());
+        value.is_some_and(|value| value.trim().is_empty())
+    }
+
     /// The user name. An attribute is taken as it is released, or otherwise as the person has it.
     /// `None` when nothing is left of the name, or it cannot be encrypted: the application is then
     /// told nothing.

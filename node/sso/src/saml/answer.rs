@@ -1,7 +1,8 @@
 //! The response to a request for a sign-in: who somebody is, or why the application does not learn it.
 
 use axum::response::Response;
-use castor_proto::ticket::TicketKey;
+use castor_api::decisions::Decision;
+use castor_proto::ticket::{Principal, TicketKey};
 use castor_saml::encryption::{Cipher, Recipient};
 use castor_saml::keys::Credential;
 use castor_saml::message::{
@@ -16,10 +17,11 @@ use super::Saml;
 use super::application::Application;
 use super::issuer::Issuer;
 use super::name_id::session_index;
+use super::release::Release;
 use super::request::Request;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
-use castor_config::clock;
+use castor_config::{Config, clock};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_web::pages::ErrorKind;
 
@@ -58,6 +60,17 @@ enum Failed {
 }
 
 impl Answer {
+    /// What the application learns about a person. `None` if they have no user name there.
+    pub(super) fn release<'a>(
+        &'a self,
+        config: &Config,
+        person: &'a Principal,
+    ) -> Option<Release<'a>> {
+        let requesters = &self.request.requesters;
+        self.saml
+            .release(config, &self.application, person, requesters)
+    }
+
     /// Tells the application who signed in.
     pub(super) fn assert(&self, context: &RequestContext<'_>, session: &Session) -> Response {
         match self.response(context, session) {
@@ -77,9 +90,8 @@ impl Answer {
     ) -> Result<Draft, ErrorKind> {
         let who = session.tgt.principal.id.as_str();
         let failed = match self.write_assertion(context, session) {
-            Ok(message) => {
-                let what = format!("SAML response for {}", self.request.application);
-                context.audit(Action::SamlResponseCreated, Some(who), what);
+            Ok((message, decisions)) => {
+                context.audit_release(who, &self.request.application, decisions);
                 return Ok(message);
             }
             Err(failed) => failed,
@@ -160,15 +172,18 @@ impl Answer {
         &self,
         context: &RequestContext<'_>,
         session: &Session,
-    ) -> Result<Draft, Failed> {
+    ) -> Result<(Draft, Vec<Decision>), Failed> {
         let config = context.sso.config.load();
         let issuer = Issuer::of(&config).ok_or(Failed::NotSetUp)?;
         let terms = &self.application.terms;
         let keys = self.saml.inner.keys.load();
         let credential = keys.signing(&terms.signing).ok_or(Failed::NotSetUp)?;
         let mut message = self.message(context, &issuer, Status::SUCCESS);
-        message.assertion = Some(self.assertion(context, &issuer, session)?);
-        Ok(message.write(self.protection(credential)?)?)
+        let release = self.release(&config, &session.tgt.principal);
+        let mut release = release.ok_or(Failed::NoUserName)?;
+        let decisions = std::mem::take(&mut release.decisions);
+        message.assertion = Some(self.assertion(context, &issuer, session, release)?);
+        Ok((message.write(self.protection(credential)?)?, decisions))
     }
 
     /// What is signed and encrypted: the definition decides, then the metadata.
@@ -210,11 +225,11 @@ impl Answer {
         context: &RequestContext<'_>,
         issuer: &Issuer,
         session: &Session,
+        Release {
+            names, attributes, ..
+        }: Release<'_>,
     ) -> Result<Assertion, Failed> {
         let (terms, entity_id) = (&self.application.terms, &self.request.application);
-        let registered = &self.application.registered;
-        let released = registered.release(&session.tgt.principal, entity_id);
-        let released = released.ok_or(Failed::NoUserName)?;
         let authn_context = self
             .application
             .context_of(&self.request, &session.tgt.principal);
@@ -223,12 +238,9 @@ impl Answer {
         let date = |ticket_time| clock::timestamp(tickets.date(ticket_time));
         let format = self.request.name_format.clone();
         let application = &self.application;
-        let person = &session.tgt.principal;
-        let config = context.sso.config.load();
-        let names = self.saml.names(&config, entity_id, person, released.user);
         let name_id = application.name_id(issuer, &key, &names, format);
         let skew = terms.skew();
-        let by_oid = config.saml.oid_names;
+        let renaming = application.renaming(&context.sso.config.load());
         let in_response_to = self.request.id.clone();
         let mut audiences = vec![entity_id.clone()];
         audiences.extend(terms.audiences.iter().cloned());
@@ -243,12 +255,7 @@ impl Answer {
             session_index: Some(session_index(&key, entity_id)),
             session_not_on_or_after: (!terms.omitted.session_end)
                 .then(|| date(session.hard_expiry)),
-            attributes: application.attributes(
-                issuer,
-                (&name_id, &names),
-                released.attributes,
-                by_oid,
-            ),
+            attributes: application.attributes(issuer, (&name_id, &names), attributes, renaming),
             name_id,
         })
     }

@@ -28,19 +28,15 @@ impl Answer {
             return None;
         }
         let issuer = Issuer::of(&config)?;
-        let released = application
-            .registered
-            .release(person, &request.application)?;
-        let names = &self
-            .saml
-            .names(&config, &request.application, person, released.user);
+        let learnt = self.release(&config, person)?;
+        let names = &learnt.names;
         let format = &request.name_format;
         let name = application.lasting_name(names, format);
         // A name that each session has anew says nothing, also where an attribute repeats it.
         let subject =
             application.name(&issuer, name.unwrap_or_default().to_owned(), format.clone());
         let attributes =
-            application.attributes(&issuer, (&subject, names), released.attributes, false);
+            application.attributes(&issuer, (&subject, names), learnt.attributes, |_| None);
         let name = name.map(|name| {
             (
                 kind_of(name, format, person).to_owned(),

@@ -1,80 +1,45 @@
 //! The attributes of a person as SAML writes them.
 
+use castor_config::Config;
 use castor_saml::message::{Attribute, NameId, Value};
 
 use super::application::Application;
 use super::issuer::Issuer;
 use super::name_id::{Names, PERSISTENT_FORMAT, qualifier};
 use castor_services::attributes::Attributes;
+use castor_services::official::{self, TARGETED_ID};
 use castor_services::saml::ValueType;
 
 const URI: &str = "urn:oasis:names:tc:SAML:2.0:attrname-format:uri";
 
-/// The one attribute whose values are elements: eduPersonTargetedID.
-const TARGETED_ID: &str = "1.3.6.1.4.1.5923.1.1.1.10";
-
-/// The usual names of attributes, and what stands behind `urn:oid:` in their official ones.
-const KNOWN: [(&str, &str); 26] = [
-    ("uid", "0.9.2342.19200300.100.1.1"),
-    ("mail", "0.9.2342.19200300.100.1.3"),
-    ("cn", "2.5.4.3"),
-    ("sn", "2.5.4.4"),
-    ("o", "2.5.4.10"),
-    ("ou", "2.5.4.11"),
-    ("title", "2.5.4.12"),
-    ("telephoneNumber", "2.5.4.20"),
-    ("givenName", "2.5.4.42"),
-    ("initials", "2.5.4.43"),
-    ("employeeNumber", "2.16.840.1.113730.3.1.3"),
-    ("employeeType", "2.16.840.1.113730.3.1.4"),
-    ("preferredLanguage", "2.16.840.1.113730.3.1.39"),
-    ("displayName", "2.16.840.1.113730.3.1.241"),
-    ("eduPersonAffiliation", "1.3.6.1.4.1.5923.1.1.1.1"),
-    ("eduPersonNickname", "1.3.6.1.4.1.5923.1.1.1.2"),
-    ("eduPersonPrimaryAffiliation", "1.3.6.1.4.1.5923.1.1.1.5"),
-    ("eduPersonPrincipalName", "1.3.6.1.4.1.5923.1.1.1.6"),
-    ("eduPersonEntitlement", "1.3.6.1.4.1.5923.1.1.1.7"),
-    ("eduPersonScopedAffiliation", "1.3.6.1.4.1.5923.1.1.1.9"),
-    ("eduPersonTargetedID", "1.3.6.1.4.1.5923.1.1.1.10"),
-    ("eduPersonAssurance", "1.3.6.1.4.1.5923.1.1.1.11"),
-    ("eduPersonUniqueId", "1.3.6.1.4.1.5923.1.1.1.13"),
-    ("eduPersonOrcid", "1.3.6.1.4.1.5923.1.1.1.16"),
-    ("isMemberOf", "1.3.6.1.4.1.5923.1.5.1.1"),
-    ("schacHomeOrganization", "1.3.6.1.4.1.25178.1.2.9"),
-];
-
-/// The official name of an attribute.
-fn oid_of(name: &str) -> Option<&'static str> {
-    let mut known = KNOWN.iter();
-    let found = known.find(|(usual, _)| usual.eq_ignore_ascii_case(name));
-    found.map(|(_, oid)| *oid)
-}
-
-/// The usual name behind an official one.
-fn usual_of(name: &str) -> Option<&'static str> {
-    let oid = name.strip_prefix("urn:oid:")?;
-    let found = KNOWN.iter().find(|(_, known)| *known == oid);
-    found.map(|(usual, _)| *usual)
-}
+/// The name that an attribute gets in place of its usual one.
+pub(super) type Renaming = fn(&str) -> Option<&'static str>;
 
 impl Application {
-    /// Writes attributes under the names that this application expects. With `by_oid`, those that have an official name
-    /// get it, as applications of a Shibboleth identity provider expect. A persistent name that another identity provider has
+    /// Which attributes get their official name: all for a federation, and otherwise as `saml.oid_names` says.
+    pub(super) fn renaming(&self, config: &Config) -> Renaming {
+        match self.registered.release.federations().next() {
+            Some(_) => official::official,
+            None if config.saml.oid_names => official::well_known,
+            None => |_| None,
+        }
+    }
+
+    /// Writes attributes under the names that this application expects. A persistent name that another identity provider has
     /// given out also stands in attributes that are such names.
     pub(super) fn attributes(
         &self,
         issuer: &Issuer,
         (subject, names): (&NameId, &Names<'_>),
         released: Attributes,
-        by_oid: bool,
+        renaming: Renaming,
     ) -> Vec<Attribute> {
         let write = |(usual, values): (String, Vec<String>)| {
-            let official = oid_of(&usual).filter(|_| by_oid);
-            let name = official.map_or_else(|| usual.clone(), |oid| format!("urn:oid:{oid}"));
+            let name = renaming(&usual).unwrap_or(&usual).to_owned();
             let form = self.terms.attributes.of(&usual);
-            let friendly = form.friendly_name.or_else(|| usual_of(&name));
+            let friendly = form.friendly_name.or_else(|| official::usual(&name));
             let is_pseudonym = form.value_type == Some(ValueType::PersistentName)
-                || name.strip_prefix("urn:oid:") == Some(TARGETED_ID);
+                || official::usual(&name) == Some(TARGETED_ID);
             let pseudonym = |value| Value::NameId(self.persistent(issuer, value));
             let values = values.into_iter();
             let values = match form.value_type {
@@ -85,7 +50,7 @@ impl Application {
                 },
                 _ => match names
                     .known()
-                    .filter(|_| oid_of(&usual) == Some(TARGETED_ID))
+                    .filter(|_| usual.eq_ignore_ascii_case(TARGETED_ID))
                 {
                     Some(known) => vec![Value::Text(known.to_owned())],
                     None => values.map(Value::Text).collect(),
@@ -98,7 +63,19 @@ impl Application {
                 name,
             }
         };
-        released.into_iter().map(write).collect()
+        // In a chain, one policy may release an attribute under its usual name and another one under its official name.
+        let mut all: Vec<Attribute> = Vec::new();
+        for attribute in released.into_iter().map(write) {
+            match all.iter_mut().find(|other| other.name == attribute.name) {
+                Some(other) => {
+                    let more = attribute.values.into_iter();
+                    let more: Vec<Value> = more.filter(|one| !other.values.contains(one)).collect();
+                    other.values.extend(more);
+                }
+                None => all.push(attribute),
+            }
+        }
+        all
     }
 
     /// The value of an attribute that is a name itself. Applications put its three parts together, so it always has them.
@@ -109,20 +86,6 @@ impl Application {
             format: Some(PERSISTENT_FORMAT.to_owned()),
             name_qualifier: qualifier(&terms.qualifier, &own).or(Some(own)),
             sp_name_qualifier: Some(self.provider.entity_id.clone()),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn usual_and_official_names_lead_to_each_other() {
-        assert_eq!(oid_of("MAIL"), Some("0.9.2342.19200300.100.1.3"));
-        assert_eq!(oid_of("shoeSize"), None);
-        for (usual, oid) in KNOWN {
-            assert_eq!(usual_of(&format!("urn:oid:{oid}")), Some(usual));
         }
     }
 }

@@ -24,6 +24,8 @@ use castor_web::pages::ErrorKind;
 
 /// How old a request may be, besides a wrong clock.
 const AGE_MAX: SignedDuration = SignedDuration::from_mins(5);
+/// Most proxies that a request may have passed, as far as policies look.
+const REQUESTERS_MAX: usize = 16;
 
 /// A request as it came, by whatever binding.
 pub(super) struct ReceivedRequest<'a> {
@@ -42,6 +44,16 @@ pub(super) struct Checked {
     pub(super) refused: Option<Status>,
 }
 
+/// A request that may be of its application.
+struct Verified {
+    request: AuthnRequest,
+    /// What is wrong with its version.
+    other_version: Option<Detail>,
+    application: Application,
+    /// Whether its signature proves it.
+    is_signed: bool,
+}
+
 impl Saml {
     /// Checks a request, from its signature to its wishes.
     pub(super) fn check(
@@ -49,7 +61,14 @@ impl Saml {
         context: &RequestContext<'_>,
         asked: &ReceivedRequest<'_>,
     ) -> Result<Checked, LoginRefusal> {
-        let (request, other_version, application) = self.verified(context, asked)?;
+        let Verified {
+            request,
+            other_version,
+            application,
+            is_signed,
+        } = self.verified(context, asked)?;
+        let named = AuthnRequest::requesters(asked.message).filter(|_| is_signed);
+        let named: Vec<&str> = named.take(REQUESTERS_MAX).collect();
         let sender = &request.header.issuer;
         let consumer = consumer(&application.provider, &request, asked.by_client);
         let (consumer, is_served) = match consumer {
@@ -94,6 +113,7 @@ impl Saml {
             relay_state: asked.relay_state.map(str::to_owned),
             name_format: format.unwrap_or_default(),
             contexts: contexts.unwrap_or_default(),
+            requesters: application.registered.release.requesters(&named),
             passive: request.is_passive || asked.by_client,
             force: request.force_authn,
             was_forced: false,
@@ -119,7 +139,7 @@ impl Saml {
         &self,
         context: &RequestContext<'_>,
         asked: &ReceivedRequest<'_>,
-    ) -> Result<(AuthnRequest, Option<Detail>, Application), LoginRefusal> {
+    ) -> Result<Verified, LoginRefusal> {
         let read = AuthnRequest::read_any(asked.message);
         let (request, other_version) = read.map_err(|error| malformed(&error))?;
         let application = self.application(context, &request.header.issuer)?;
@@ -128,12 +148,17 @@ impl Saml {
             application.terms.skew(),
         );
         let verified = asked.verify(&request, &application);
-        verified.map_err(|error| context.forged(&application, &error))?;
+        let is_signed = verified.map_err(|error| context.forged(&application, &error))?;
         // The client chooses the identity provider, so the application does not know its address.
         let must_name_us = is_demanded && !asked.by_client;
         let checked = context.check_header(&request.header, must_name_us, skew);
         checked.map_err(|says| malformed(&says))?;
-        Ok((request, other_version, application))
+        Ok(Verified {
+            request,
+            other_version,
+            application,
+            is_signed,
+        })
     }
 }
 
@@ -148,23 +173,24 @@ impl ReceivedRequest<'_> {
             && consumer(&application.provider, request, self.by_client).is_ok()
     }
 
+    /// Whether a signature proves that the application wrote the request.
     fn verify(
         &self,
         request: &AuthnRequest,
         application: &castor_metadata::Application,
-    ) -> Result<(), signature::Error> {
+    ) -> Result<bool, signature::Error> {
         let certificates = &application.provider.signing;
         let is_demanded = application.provider.requests_signed;
         let sha1 = application.terms.signing.sha1;
         let verified = match self.signature {
             Some(signature) => signature.verify(certificates, sha1),
             None if request.signed || is_demanded => verify(self.message, certificates, sha1),
-            None => Ok(()),
+            None => return Ok(false),
         };
         match verified {
             // As good as none, which is enough here.
-            Err(error) if !is_demanded && says_nothing(&error) => Ok(()),
-            verified => verified,
+            Err(error) if !is_demanded && says_nothing(&error) => Ok(false),
+            verified => verified.map(|()| true),
         }
     }
 }

@@ -14,8 +14,8 @@
 //!
 //! [`contexts`] compares the ways of signing in that an application accepts with what somebody did.
 //!
-//! [`keys`] has the keys that sign, [`castor_metadata`] the metadata of the applications, [`name_id`] and [`attributes`] what
-//! they learn, [`notices`] how they are told of a logout, [`errand`] what the browser brings them then.
+//! [`keys`] has the keys that sign, [`castor_metadata`] the metadata of the applications, [`release`] what they learn,
+//! [`name_id`] and [`attributes`] how that is written, [`notices`] how they are told of a logout, [`errand`] what the browser brings them then.
 
 mod answer;
 mod application;
@@ -31,6 +31,7 @@ mod metadata;
 mod name_id;
 mod notices;
 mod recipient;
+mod release;
 mod request;
 mod single_logout;
 mod single_sign_on;

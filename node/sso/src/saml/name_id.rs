@@ -20,7 +20,7 @@ use castor_services::saml::Qualifier;
 const TRANSIENT: &str = "castor 2026 saml transient name v1";
 const SESSION_INDEX: &str = "castor 2026 saml session index v1";
 
-const TRANSIENT_FORMAT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
+pub(super) const TRANSIENT_FORMAT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
 pub(super) const PERSISTENT_FORMAT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
 /// Formats that a request may choose.
 const CHOICE: [&str; 6] = [
@@ -70,8 +70,8 @@ fn derived(context: &str, session: &TicketKey, application: &str) -> String {
 
 /// The names of a person at one application, from which the format selects.
 pub(super) struct Names<'a> {
-    /// The user name that the definition makes.
-    user: String,
+    /// The user name that the definition makes; `None` if it makes none that may last.
+    pub(super) user: Option<String>,
     /// The persistent name that another identity provider has given out. Most applications never need it.
     known: LazyCell<Option<String>, Box<dyn FnOnce() -> Option<String> + 'a>>,
 }
@@ -84,13 +84,12 @@ impl Names<'_> {
 }
 
 impl Saml {
-    /// The names of a person who is `user` to an application.
+    /// The names of a person at an application, still without the user name.
     pub(super) fn names<'a>(
         &'a self,
         config: &Config,
         entity_id: &'a str,
         person: &'a Principal,
-        user: String,
     ) -> Names<'a> {
         let case_matters = config.authn.case_matters();
         let known = move || {
@@ -101,7 +100,7 @@ impl Saml {
             name_ids::name_in(&document, entity_id, &person, written)
         };
         Names {
-            user,
+            user: None,
             known: LazyCell::new(Box::new(known)),
         }
     }
@@ -147,8 +146,16 @@ impl Application {
         let offered = &self.provider.name_id_formats;
         let needs_none =
             !offered.is_empty() && offered.iter().all(|one| is_same(one, TRANSIENT_FORMAT));
-        let is_possible = chosen == usual || (!needs_none && CHOICE.contains(&chosen));
+        let is_possible = chosen == usual || (!needs_none && self.choice().contains(&chosen));
         is_possible.then(|| chosen.to_owned())
+    }
+
+    /// The formats that a request may choose.
+    fn choice(&self) -> &'static [&'static str] {
+        match self.terms.name_id.is_opaque {
+            true => &[TRANSIENT_FORMAT, PERSISTENT_FORMAT],
+            false => &CHOICE,
+        }
     }
 
     /// The format of a name that the application has got already, as [`of_address`](Self::of_address) tells it.
@@ -162,7 +169,10 @@ impl Application {
             return required;
         }
         let mut offered = self.provider.name_id_formats.iter().map(String::as_str);
-        let possible = offered.find(|one| !IMPOSSIBLE.contains(one));
+        let possible = offered.find(|one| match self.terms.name_id.is_opaque {
+            true => self.choice().contains(one),
+            false => !IMPOSSIBLE.contains(one),
+        });
         possible.unwrap_or(TRANSIENT_FORMAT)
     }
 
@@ -174,9 +184,14 @@ impl Application {
         names: &Names<'_>,
         format: String,
     ) -> NameId {
-        let lasting = self.lasting_name(names, &format).map(str::to_owned);
-        let name = lasting.unwrap_or_else(|| derived(TRANSIENT, session, &self.provider.entity_id));
-        self.name(issuer, name, format)
+        match self.lasting_name(names, &format) {
+            Some(name) => self.name(issuer, name.to_owned(), format),
+            // Also for somebody who can have no lasting name: the application must not take this one for it.
+            None => {
+                let name = derived(TRANSIENT, session, &self.provider.entity_id);
+                self.name(issuer, name, TRANSIENT_FORMAT.to_owned())
+            }
+        }
     }
 
     /// The name of a person in this format; `None` if each session has another one.
@@ -184,8 +199,8 @@ impl Application {
         let is_user = self.terms.name_id.names_user_when_transient;
         match format {
             TRANSIENT_FORMAT if !is_user => None,
-            PERSISTENT_FORMAT => Some(names.known().unwrap_or(&names.user)),
-            _ => Some(&names.user),
+            PERSISTENT_FORMAT => names.known().or(names.user.as_deref()),
+            _ => names.user.as_deref(),
         }
     }
 

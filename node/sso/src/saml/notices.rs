@@ -35,11 +35,12 @@ impl Letters for Saml {
         let providers = &self.inner.providers;
         let application = providers.of(visit.service, entity_id, visit.now);
         let application = Application::from(application.map_err(|unknown| not_now(&unknown))?);
-        let released = visit.service.release(visit.principal, entity_id);
-        let released = released.ok_or_else(|| not_now(&"the user has no name there"))?;
+        let release = self.release(config, &application, visit.principal, &[]);
+        let names = release
+            .ok_or_else(|| not_now(&"the user has no name there"))?
+            .names;
         let session = began_in(visit.used, visit.session);
         let format = application.issued_format(format);
-        let names = self.names(config, entity_id, visit.principal, released.user);
         let name_id = application.name_id(&issuer, &session, &names, format);
         let parting = Parting {
             address: visit.used.url.clone(),

@@ -54,6 +54,9 @@ pub(super) struct Request {
     /// The classes of ways to sign in that the application accepts, the preferred one first; empty if it names none.
     #[serde(rename = "l", default, skip_serializing_if = "Vec::is_empty")]
     pub(super) contexts: Vec<String>,
+    /// On whose behalf it asks, as far as the request was signed and a policy cares.
+    #[serde(rename = "q", default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) requesters: Vec<String>,
     /// Whether nobody may be asked anything.
     #[serde(rename = "p", default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) passive: bool,

@@ -223,15 +223,13 @@ impl Saml {
     ) -> bool {
         let (application, request) = (&asked.application, &asked.request);
         let entity_id = &application.provider.entity_id;
-        let released = application
-            .registered
-            .release(&session.tgt.principal, entity_id);
         let config = context.sso.config.load();
+        let release = self.release(&config, application, &session.tgt.principal, &[]);
         let issuer = Issuer::of(&config);
-        let (Some(issuer), Some(released)) = (issuer, released) else {
+        let (Some(issuer), Some(release)) = (issuer, release) else {
             return false;
         };
-        let names = self.names(&config, entity_id, &session.tgt.principal, released.user);
+        let names = release.names;
         let is_known = |key: &TicketKey, format: Option<&str>| {
             let indexes = &request.session_indexes;
             let format = application.issued_format(format);

@@ -231,6 +231,7 @@ impl Saml {
             relay_state,
             name_format: application.name_format(None).unwrap_or_default(),
             contexts: Vec::new(),
+            requesters: Vec::new(),
             passive: false,
             force: false,
             was_forced: false,

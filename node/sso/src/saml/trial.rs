@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use castor_api::saml::NameId;
+use castor_api::saml::{NameId, Told};
+use castor_metadata::Unknown;
 use castor_proto::ticket::Principal;
 use castor_saml::message::Value;
 use jiff::Timestamp;
@@ -10,34 +11,55 @@ use jiff::Timestamp;
 use super::Saml;
 use super::application::Application;
 use super::issuer::Issuer;
-use super::name_id::PERSISTENT_FORMAT;
+use super::name_id::{PERSISTENT_FORMAT, TRANSIENT_FORMAT};
+use super::release::Release;
 use castor_config::Config;
-use castor_services::RegisteredService;
-use castor_services::release::Released;
+use castor_services::{RegisteredService, Registry};
 
 /// Stands for a name that each session has anew.
 const RANDOM: &str = "another one for each session";
 
 impl Saml {
-    /// The name in a response to a request that wants no special one. What the definition releases becomes what stands in the
-    /// response. `None` if the application or the identity provider is not set up. Blocking.
-    pub fn try_name(
+    /// Asks a metadata query server about an application that nobody has come from yet, as a sign-in would.
+    pub async fn prepare_trial(&self, services: &Registry, entity_id: &str, now: Timestamp) {
+        self.inner
+            .providers
+            .ask_for(services, entity_id, now, |_| true)
+            .await;
+    }
+
+    /// What the response to a request without special wishes would say. `None` if there would be none. Blocking.
+    ///
+    /// # Errors
+    /// The metadata of the definition does not have the application, or cannot be used.
+    pub fn try_visit(
         &self,
         (config, now): (&Config, Timestamp),
         (service, entity_id): (&Arc<RegisteredService>, &str),
         person: &Principal,
-        released: &mut Released,
-    ) -> Option<NameId> {
+    ) -> Result<Option<Told>, Unknown> {
+        let providers = &self.inner.providers;
+        let found = providers.of(service, entity_id, now);
+        let found =
+            found.or_else(|unknown| providers.tried(service, entity_id, now).ok_or(unknown))?;
+        Ok(self.told(config, &Application::from(found), person))
+    }
+
+    fn told(&self, config: &Config, application: &Application, person: &Principal) -> Option<Told> {
         let issuer = Issuer::of(config)?;
-        let found = self.inner.providers.tried(service, entity_id, now)?;
-        let application = Application::from(found);
-        let format = application.name_format(None)?;
-        let names = self.names(config, entity_id, person, released.user.clone());
+        let Release {
+            names,
+            attributes,
+            decisions,
+        } = self.release(config, application, person, &[])?;
+        let mut format = application.name_format(None)?;
         let value = application.lasting_name(&names, &format);
+        if value.is_none() {
+            TRANSIENT_FORMAT.clone_into(&mut format);
+        }
         let name = value.unwrap_or(RANDOM).to_owned();
         let subject = application.name(&issuer, name, format.clone());
-        let attributes = std::mem::take(&mut released.attributes);
-        let attributes = application.attributes(&issuer, (&subject, &names), attributes, false);
+        let attributes = application.attributes(&issuer, (&subject, &names), attributes, |_| None);
         let text = |value| match value {
             Value::Text(text) => text,
             Value::NameId(name) => name.value,
@@ -45,14 +67,19 @@ impl Saml {
         let attributes = attributes.into_iter();
         let attributes =
             attributes.map(|one| (one.name, one.values.into_iter().map(text).collect()));
-        released.attributes = attributes.collect();
-        Some(NameId {
+        let name_id = NameId {
             value: value.map(str::to_owned),
             stored: names
                 .known()
                 .filter(|_| format != PERSISTENT_FORMAT)
                 .map(str::to_owned),
             format,
+        };
+        Some(Told {
+            name_id: Some(name_id),
+            attributes: Some(attributes.collect()),
+            decisions,
+            passed_over: Vec::new(),
         })
     }
 }

@@ -476,6 +476,24 @@ impl RequestContext<'_> {
         self.sso.audit.record_refusal(&event, why);
     }
 
+    /// Records a response to a SAML application, with the reasons for its attributes.
+    pub(crate) fn audit_release(
+        &self,
+        who: &str,
+        entity_id: &str,
+        decisions: Vec<castor_api::decisions::Decision>,
+    ) {
+        let what = format!("SAML response for {entity_id}");
+        let event = self.event(Action::SamlResponseCreated, Some(who), what);
+        match decisions.is_empty() {
+            true => self.sso.audit.record(&event),
+            false => self
+                .sso
+                .audit
+                .record_refusal(&event, Why::of_release(entity_id, decisions)),
+        }
+    }
+
     fn event(&self, action: Action, who: Option<&str>, what: String) -> Event {
         Event {
             action,

@@ -15,8 +15,8 @@ use super::application::{
 use crate::util::Browser;
 
 const STATUS: &str = "urn:oasis:names:tc:SAML:2.0:status:";
-const PERSISTENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
-const TRANSIENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
+pub(super) const PERSISTENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
+pub(super) const TRANSIENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
 
 pub(super) fn request() -> AuthnRequest {
     AuthnRequest {
@@ -51,19 +51,19 @@ pub(super) async fn answered(stage: &Stage, browser: &mut Browser, text: &str) -
     sent(&answer)
 }
 
-async fn answer_to(stage: &Stage, request: &AuthnRequest) -> Element {
+pub(super) async fn answer_to(stage: &Stage, request: &AuthnRequest) -> Element {
     answered(stage, &mut Browser::new(), request.write().text()).await
 }
 
 /// The codes of a refusal, without what all begin with.
-fn refusal(response: &Element) -> [String; 2] {
+pub(super) fn refusal(response: &Element) -> [String; 2] {
     let status = response.required(PROTOCOL, "Status").unwrap();
     let code = status.required(PROTOCOL, "StatusCode").unwrap();
     let detail = code.required(PROTOCOL, "StatusCode").unwrap();
     [code, detail].map(|code| code.attribute("Value").unwrap().replace(STATUS, ""))
 }
 
-fn name_id(response: &Element) -> &Element {
+pub(super) fn name_id(response: &Element) -> &Element {
     let assertion = response.required(ASSERTION, "Assertion").unwrap();
     let subject = assertion.required(ASSERTION, "Subject").unwrap();
     subject.required(ASSERTION, "NameID").unwrap()

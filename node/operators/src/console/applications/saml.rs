@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json, json};
 use super::fields::{Fields, Mistake, OTHER, class, flag, list, text, typed, yes};
 use crate::console::SignedInRequest;
 use castor_api::saml::Application;
-use castor_services::saml::official;
+use castor_services::official::official;
 use castor_services::uploaded;
 use castor_web::form::Form;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use minijinja::{Value, context};
 
 use crate::console::SignedInRequest;
+use castor_api::decisions::Decision;
 use castor_ops::audit::Action;
 use castor_services::RegisteredService;
 use castor_services::address::overshadowing;
@@ -13,6 +14,7 @@ use castor_services::definition::{Protocol, hide_secrets};
 use castor_services::demand::{Demand, Why};
 use castor_services::oidc::names;
 use castor_services::registry::{Snapshot, Uncovered};
+use castor_services::release::Released;
 use castor_services::service_url::ServiceUrl;
 use castor_services::trial::{self, Found, TrialAddress, TrialPerson, TrialRefusal};
 use castor_services::twins::Single;
@@ -102,15 +104,16 @@ impl Trial {
             let (user, entity_id) = (self.look_up(request, url).await, url.to_owned());
             let (today, admin) = (request.today(), request.site.admin.clone());
             let trying = tokio::task::spawn_blocking(move || {
-                let known = user.as_ref().and_then(|user| user.known.clone());
-                let mut found = trial::at_provider(&snapshot, &entity_id, user, now);
+                let known = user.as_ref().and_then(|user| user.known.as_ref());
+                let told = known.and_then(|(known, _)| admin.told(&snapshot, &entity_id, known));
+                let mut found = trial::at_provider(
+                    &snapshot,
+                    (&entity_id, told.unwrap_or_default()),
+                    user,
+                    now,
+                );
                 if let Ok(service) = &found.definition {
                     found.problem = castor_metadata::problem(service, &entity_id, today);
-                    if let (Some(person), Some((known, _))) = (&mut found.person, known)
-                        && let Some(released) = &mut person.released
-                    {
-                        person.name_id = admin.name_at((service, &entity_id), &known, released);
-                    }
                 }
                 found
             });
@@ -201,10 +204,12 @@ fn outcome(found: &Found) -> Value {
             attributes => released.map(|released| {
                 let attributes = released.attributes.iter();
                 let attributes = attributes.map(|(name, values)| {
-                    context! { name => name.as_str(), values => values.join(", ") }
+                    let reasons = decided(released, |one| one.released && one.attribute == *name);
+                    context! { name => name.as_str(), values => values.join(", "), reasons }
                 });
                 attributes.collect::<Vec<_>>()
             }),
+            held_back => released.map(|released| decided(released, |one| !one.released)),
         }
     });
     context! {
@@ -214,6 +219,19 @@ fn outcome(found: &Found) -> Value {
         releases => trial::releases(&service.release),
         person,
     }
+}
+
+/// Some decisions about attributes, each with the end of the key of its text, `decided_`.
+fn decided(released: &Released, is_meant: impl Fn(&&Decision) -> bool) -> Vec<Value> {
+    let shown = |one: &Decision| {
+        context! { name => one.attribute.as_str(), rule => one.rule.name(), detail => one.detail.as_str() }
+    };
+    released
+        .decisions
+        .iter()
+        .filter(is_meant)
+        .map(shown)
+        .collect()
 }
 
 /// The texts `factor_` and `rule_` and these.

@@ -4,6 +4,7 @@
 //! warning when the provider could notice a difference. Values that ask for what Castor does anyway are read without a word,
 //! because exported definitions have every field.
 
+mod federation;
 mod metadata;
 mod naming;
 mod others;
@@ -19,6 +20,8 @@ use crate::factors::Factor;
 use crate::pattern::Pattern;
 use crate::saml::{LogoutBinding, LogoutTerms, Omitted, SamlTerms};
 
+pub use federation::FEDERATION_POLICY;
+pub(super) use federation::{policy as federation_policy, review};
 pub(super) use release::{entity_ids, targeted_id};
 
 /// By how many seconds the clock of a provider may be wrong, unless the definition says something else.

@@ -36,6 +36,7 @@ pub(super) fn name_id(fields: &mut Fields<'_, '_>) -> NameIdTerms {
         qualifier: qualifier(fields, "nameIdQualifier", both || own),
         sp_qualifier: qualifier(fields, "serviceProviderNameIdQualifier", both || providers),
         names_user_when_transient: fields.flag("skipGeneratingTransientNameId", false),
+        is_opaque: false,
     }
 }
 

@@ -106,10 +106,10 @@ fn a_federation_has_its_own_release_policies() {
     assert!(!service.document.to_string().contains("OqmG80fEKBQt"));
 
     let (service, report) = read_saml(&format!(
-        r#""attributeReleasePolicy": {{"@class": "{package}.RefedsRSAttributeReleasePolicy"}}"#
+        r#""attributeReleasePolicy": {{"@class": "{package}.MetadataEntityGroupAttributeReleasePolicy"}}"#
     ));
     assert!(service.is_none());
-    assert!(report.errors[0].says.contains("the provider's metadata"));
+    assert!(report.errors[0].says.contains("supported are"));
     let (service, _) = read(&extra);
     assert!(service.is_none(), "a CAS application has no entity id");
 }

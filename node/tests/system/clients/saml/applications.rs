@@ -183,7 +183,7 @@ fn script(name: &'static str, port: u16) -> Application {
 }
 
 /// A key for all applications, and the metadata of the identity provider.
-fn write_files(demo: &Demo, root: &Path) {
+pub(super) fn write_files(demo: &Demo, root: &Path) {
     let key = KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, RsaKeySize::_2048).expect("a key");
     let parameters = CertificateParams::new(Vec::new()).expect("parameters");
     let certificate = parameters.self_signed(&key).expect("a certificate");
@@ -213,10 +213,17 @@ fn write_files(demo: &Demo, root: &Path) {
 
 fn shibd(demo: &Demo, root: &Path, port: u16) -> Program {
     let template = fs::read_to_string(client_file("saml/shibboleth2.xml"));
-    let settings = template
-        .expect("the settings")
+    let settings = template.expect("the settings");
+    start_shibd(
+        demo,
+        root,
+        &settings.replace("@SHIBBOLETH@", &port.to_string()),
+    )
+}
+
+pub(super) fn start_shibd(demo: &Demo, root: &Path, settings: &str) -> Program {
+    let settings = settings
         .replace("@FOLDER@", &root.display().to_string())
-        .replace("@SHIBBOLETH@", &port.to_string())
         .replace("@IDP@", &format!("{}/idp", demo.cluster.front));
     let file = root.join("shibboleth2.xml");
     fs::write(&file, settings).expect("the settings can be written");
@@ -236,17 +243,22 @@ fn apache(root: &Path, mellon: u16, shibboleth: u16) -> Program {
     let template = fs::read_to_string(client_file("saml/apache.conf"));
     let config = template
         .expect("the configuration")
-        .replace("@FOLDER@", &root.display().to_string())
-        .replace("@MODULES@", "/usr/lib/apache2/modules")
-        .replace("@IDENTITY@", &own_user(&root.join("site")))
         .replace("@MELLON@", &mellon.to_string())
         .replace("@SHIBBOLETH@", &shibboleth.to_string());
+    start_apache(root, &config, mellon)
+}
+
+pub(super) fn start_apache(root: &Path, config: &str, port: u16) -> Program {
+    let config = config
+        .replace("@FOLDER@", &root.display().to_string())
+        .replace("@MODULES@", "/usr/lib/apache2/modules")
+        .replace("@IDENTITY@", &own_user(&root.join("site")));
     let file = root.join("httpd.conf");
     fs::write(&file, config).expect("the configuration can be written");
     let mut serve = Command::new("/usr/sbin/apache2");
     serve.arg("-d").arg(root).arg("-f").arg(file);
     serve.arg("-DFOREGROUND");
-    Program::start(&serve, root, mellon)
+    Program::start(&serve, root, port)
 }
 
 fn express(root: &Path, port: u16) -> Program {

@@ -4,6 +4,7 @@
 //! All of them are started once. Shibboleth has the addresses of a Shibboleth identity provider, at the root of the host.
 
 mod applications;
+mod federation;
 mod moving;
 mod shibboleth;
 

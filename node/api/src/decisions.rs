@@ -1,0 +1,115 @@
+//! Why a SAML application got an attribute, or did not. A decision never has a value of the person in it.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// What was decided about one attribute.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decision {
+    /// Its name; `*` for all that the metadata would decide about.
+    pub attribute: String,
+    /// Whether the application gets it.
+    pub released: bool,
+    pub rule: Rule,
+    /// What the rule is about, such as the category.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub detail: String,
+}
+
+/// Declares the rules, each with its word for scripts and its text, in which `{detail}` stands for [`Decision::detail`].
+macro_rules! rules {
+    ($($Rule:ident = $name:literal: $says:literal,)+) => {
+        /// The reason for a decision.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum Rule {
+            $(#[doc = $says] #[serde(rename = $name)] $Rule,)+
+            /// One of a later release.
+            #[serde(other, rename = "other")]
+            Other,
+        }
+
+        impl Rule {
+            /// Every rule of this release.
+            pub const ALL: &'static [Self] = &[$(Self::$Rule,)+];
+
+            /// The word for scripts.
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$Rule => $name,)+ Self::Other => "other" }
+            }
+
+            fn says(self) -> &'static str {
+                match self { $(Self::$Rule => $says,)+ Self::Other => "{detail}" }
+            }
+        }
+    };
+}
+
+rules! {
+    Category = "category": "the application has the category {detail}",
+    Required = "required": "the application requires it, and has the category {detail}",
+    RequiredFrom = "required_from": "the application requires it, and its registrar is {detail}",
+    Requested = "requested": "the metadata of the application requests it",
+    Identifier = "identifier": "the application asks for it with subject-id:req {detail}",
+    Registrar = "registrar": "the registrar of the application is {detail}",
+    EntityAttribute = "entity_attribute": "the application has the entity attribute {detail}",
+    Requester = "requester": "the application asks on behalf of {detail}",
+    Definition = "definition": "the definition names it",
+    ForeignScope = "foreign_scope": "services drop its value with the scope `{detail}`, which is not in saml.scopes",
+    NoValue = "no_value": "the person has no such attribute",
+    NoSource = "no_source": "it is made from {detail}, for which the person has no suitable value",
+    NoScope = "no_scope": "it needs a scope: set saml.scopes",
+    NoSalt = "no_salt": "it needs a salt, and the definition has no persistentIdGenerator",
+    Malformed = "malformed": "it must be one value of letters, digits, `=` and `-` with a scope, and is not",
+    NoStudentIdentifier = "no_student_identifier": "none of its values is a European Student Identifier",
+    Withheld = "withheld": "the policy withholds it",
+    Filtered = "filtered": "the attributeFilter of the policy leaves no value",
+    Unverified = "unverified": "the application claims {detail}, and no signature of a federation confirms that",
+    Stricter = "stricter": "the application also has the stricter category {detail}",
+    CategoryOff = "category_off": "the policy does not serve the category {detail}",
+    NotRequestable = "not_requestable": "the application requires it, but it is not among the policy's `requestable`",
+    NotRequired = "not_required": "the application requests it without isRequired",
+    NotGranted = "not_granted": "the application requests it, but no category or policy lets it have that",
+    NoMetadata = "no_metadata": "the policy needs the metadata of the application, which is not at hand",
+}
+
+impl Decision {
+    /// An attribute that the application gets.
+    pub fn released(attribute: &str, rule: Rule, detail: &str) -> Self {
+        Self {
+            attribute: attribute.to_owned(),
+            released: true,
+            rule,
+            detail: detail.to_owned(),
+        }
+    }
+
+    /// An attribute that it does not get.
+    pub fn held_back(attribute: &str, rule: Rule, detail: &str) -> Self {
+        Self {
+            released: false,
+            ..Self::released(attribute, rule, detail)
+        }
+    }
+
+    /// Whether the application may miss something because of it.
+    pub fn may_hinder(&self) -> bool {
+        match self.rule {
+            Rule::ForeignScope => true,
+            Rule::NotRequired | Rule::Stricter => false,
+            _ => !self.released,
+        }
+    }
+}
+
+impl fmt::Display for Decision {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let outcome = match (self.rule, self.released) {
+            (Rule::ForeignScope, _) => "warning about",
+            (_, true) => "released",
+            (_, false) => "held back",
+        };
+        let says = self.rule.says().replace("{detail}", &self.detail);
+        write!(f, "{outcome} {}: {says}", self.attribute)
+    }
+}

@@ -1,0 +1,280 @@
+//! `castor saml federation add`: writes the one definition that serves all services of a federation.
+//!
+//! All identifiers of people depend on the salt in it. So a second run keeps the salt, and a second federation gets the same.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow, bail};
+use castor_saml::keys::Certificate;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::add::{attribute, tell_what_is_missing};
+use super::{Asked, read};
+use crate::client::{Client, read_answer};
+use crate::documents::{self, SERVICES, Sent};
+use crate::table::harmless;
+use crate::{Done, print, print_json, say};
+use castor_api::documents::{Change, Changed};
+use castor_config::clock::{Clock, Rng};
+use castor_services::definition::{FEDERATION_POLICY, whole};
+use castor_services::{json as source, uploaded};
+
+/// Behind the definitions for single applications, which have 0 unless they say something else.
+const ORDER: i64 = 9000;
+const POLICY: &str = "attributeReleasePolicy";
+const PROVIDER: &str = "usernameAttributeProvider";
+const GENERATOR: &str = "persistentIdGenerator";
+
+#[derive(Debug, Subcommand)]
+pub(super) enum FederationCommand {
+    /// Lets all services in the signed metadata of a federation sign people in. Each learns what its categories stand for.
+    #[command(
+        after_help = "Examples:\n  castor saml federation add https://mdq.example.org --mdq --certificate \
+        /etc/castor/saml/federation.crt\n  castor saml federation add https://metadata.example.org/all.xml --certificate \
+        /etc/castor/saml/federation.crt \\\n    --salt-file salt.txt --id-attribute uid --encoding BASE64\n\nA second run \
+        with the same URL changes only what its options name. castor services shows, changes and deletes the definition."
+    )]
+    Add(Box<AddArgs>),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct AddArgs {
+    /// URL of the metadata, or the absolute path of a file that every node has. With `{0}` for the entity id it is the URL of a
+    /// metadata query server.
+    url: String,
+    /// The URL is the base of a metadata query server (MDQ): `/entities/{0}` is added.
+    #[arg(long)]
+    mdq: bool,
+    /// PEM file with the certificates that sign the metadata. Every node needs it under this path.
+    #[arg(long, value_name = "FILE")]
+    certificate: PathBuf,
+    /// Name of the definition. By default "Federation".
+    #[arg(long)]
+    name: Option<String>,
+    /// The categories to serve, with commas: access (or anonymous, pseudonymous, personalized), research-and-scholarship,
+    /// code-of-conduct, european-student-identifier. By default all.
+    #[arg(long, value_delimiter = ',')]
+    categories: Vec<String>,
+    /// Registrars whose services get what they require without a category, with commas.
+    #[arg(long, value_name = "REGISTRARS", value_delimiter = ',')]
+    requested_from: Vec<String>,
+    /// Attributes that no service gets, with commas.
+    #[arg(long, value_name = "ATTRIBUTES", value_delimiter = ',', value_parser = attribute)]
+    withheld: Vec<String>,
+    /// File with the salt of people's identifiers, such as Shibboleth's `idp.persistentId.salt`. By default the salt of
+    /// another federation, or a new one.
+    #[arg(long, value_name = "FILE", requires = "encoding")]
+    salt_file: Option<PathBuf>,
+    /// The attribute that identifiers are made from. It must never change or pass to another person. By default the user name.
+    #[arg(long, value_name = "ATTRIBUTE", value_parser = attribute)]
+    id_attribute: Option<String>,
+    /// How persistent names are written. By default BASE32; with `--salt-file` say what the old server did.
+    #[arg(long, value_parser = ["BASE32", "BASE64"])]
+    encoding: Option<String>,
+    #[command(flatten)]
+    asked: Asked,
+}
+
+pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> Done {
+    let location = location(args);
+    let (certificate, signers) = signers(&args.certificate)?;
+    let client = Client::new(&args.asked.node)?;
+    let known = federations(&documents::all(&client, SERVICES)?);
+    let former = known
+        .iter()
+        .find(|(_, one, _)| one["metadataLocation"] == location);
+    let (key, mut document, seen) = former.cloned().unwrap_or_else(|| {
+        let id = Clock::system().wall_ms();
+        (id.to_string(), begin(id, &location), "none".to_owned())
+    });
+    document["metadataSignatureLocation"] = json!(format!("file:{}", certificate.display()));
+    if let Some(name) = &args.name {
+        document["name"] = json!(name);
+    }
+    set_policy(&mut document, args);
+    let mut others = former
+        .into_iter()
+        .chain(&known)
+        .map(|(_, one, _)| &one[PROVIDER]);
+    let before = others.find(|provider| provider[GENERATOR]["salt"].is_string());
+    document[PROVIDER] = provider(before, args)?;
+    let change = Change {
+        key: key.clone(),
+        content: Some(format!("{document:#}")),
+        seen: Some(seen),
+    };
+    let answer = documents::send(&client, SERVICES, &[change])?;
+    if args.asked.json {
+        return print_json(&answer);
+    }
+    let Changed { changed, .. } = read_answer(&answer)?;
+    let verb = match (former, changed.is_empty()) {
+        (None, _) => "added",
+        (Some(_), false) => "changed",
+        (Some(_), true) => "as before:",
+    };
+    let name = harmless(document["name"].as_str().unwrap_or_default());
+    let location = harmless(&location);
+    print(&format!(
+        "{verb} {name}, definition {key}, for the services in {location}\n"
+    ))?;
+    for signer in signers {
+        let fingerprint = signer.fingerprint();
+        say(&format!(
+            "compare with what the federation publishes: the certificate has the SHA-256 fingerprint {fingerprint}"
+        ));
+    }
+    say(&format!("every node needs {}", certificate.display()));
+    tell_of_identifiers(before, &document[PROVIDER], args);
+    tell_of_scopes(&client);
+    tell_what_is_missing(&client);
+    Ok(())
+}
+
+fn location(args: &AddArgs) -> String {
+    let url = args.url.trim();
+    if !args.mdq || url.contains("{0}") {
+        return url.to_owned();
+    }
+    let base = url.trim_end_matches('/');
+    let base = base.strip_suffix("/entities").unwrap_or(base);
+    format!("{base}/entities/{{0}}")
+}
+
+/// The absolute path of the file, and its certificates.
+fn signers(file: &Path) -> anyhow::Result<(PathBuf, Vec<Certificate>)> {
+    let all = Certificate::read_all(&read(file)?);
+    let all = all.map_err(|error| {
+        anyhow!(
+            "{}: {error}; take the PEM file of the federation",
+            file.display()
+        )
+    })?;
+    Ok((std::path::absolute(file)?, all))
+}
+
+/// The stored definitions with Castor's policy for federations: id, what it says, and version.
+fn federations(known: &[Sent]) -> Vec<(String, Value, String)> {
+    let all = known.iter().filter_map(|one| {
+        let mut document = whole(&source::parse(one.content.as_deref()?).ok()?);
+        own_policy(document.get_mut(POLICY)?)?;
+        Some((one.key.clone(), document, one.version.clone()))
+    });
+    all.collect()
+}
+
+/// Castor's policy, or the first such one in a chain.
+fn own_policy(policy: &mut Value) -> Option<&mut Value> {
+    if policy["@class"] == FEDERATION_POLICY {
+        return Some(policy);
+    }
+    match policy {
+        Value::Array(list) => list.iter_mut().find_map(own_policy),
+        chain => own_policy(chain.get_mut("policies")?),
+    }
+}
+
+fn begin(id: u64, location: &str) -> Value {
+    let mut document = uploaded::begin(id);
+    document["serviceId"] = json!(".+");
+    document["name"] = json!("Federation");
+    document["evaluationOrder"] = json!(ORDER);
+    document["metadataLocation"] = json!(location);
+    // Federations publish keys for this, and expect it.
+    document["encryptAssertions"] = json!(true);
+    document["encryptionOptional"] = json!(true);
+    document[POLICY] = json!({
+        "@class": FEDERATION_POLICY,
+        "categories": ["access", "research-and-scholarship", "code-of-conduct", "european-student-identifier"],
+    });
+    document
+}
+
+fn set_policy(document: &mut Value, args: &AddArgs) {
+    let lists = [
+        ("categories", &args.categories),
+        ("requestedFrom", &args.requested_from),
+        ("withheld", &args.withheld),
+    ];
+    if let Some(policy) = own_policy(&mut document[POLICY]) {
+        for (key, list) in lists.into_iter().filter(|(_, list)| !list.is_empty()) {
+            policy[key] = json!(list);
+        }
+    }
+}
+
+/// The `usernameAttributeProvider` with the salt: the one that there is, as far as the options say nothing else.
+fn provider(before: Option<&Value>, args: &AddArgs) -> anyhow::Result<Value> {
+    let mut provider = before.cloned().unwrap_or_else(|| {
+        let salt = Rng::system().bytes::<32>().map(|byte| format!("{byte:02x}"));
+        json!({
+            "@class": "org.apereo.cas.services.AnonymousRegisteredServiceUsernameAttributeProvider",
+            GENERATOR: {
+                "@class": "org.apereo.cas.authentication.principal.ShibbolethCompatiblePersistentIdGenerator",
+                "salt": salt.concat(),
+                "encoding": "BASE32",
+            },
+        })
+    });
+    let generator = &mut provider[GENERATOR];
+    if let Some(file) = &args.salt_file {
+        generator["salt"] = json!(salt(&read(file)?).with_context(|| file.display().to_string())?);
+    }
+    for (key, value) in [
+        ("attribute", &args.id_attribute),
+        ("encoding", &args.encoding),
+    ] {
+        if let Some(value) = value {
+            generator[key] = json!(value);
+        }
+    }
+    Ok(provider)
+}
+
+/// Blanks belong to a salt, but the end of the line does not.
+fn salt(text: &str) -> anyhow::Result<&str> {
+    let salt = text.trim_end_matches(['\n', '\r']);
+    if salt.contains('\n') || salt.contains("idp.persistentId") {
+        bail!(
+            "write nothing but the salt into this file: what stands behind the = of idp.persistentId.salt"
+        );
+    }
+    if salt.len() < 16 {
+        bail!(
+            "a salt has at least 16 characters, or services could find out who is behind a pseudonym"
+        );
+    }
+    Ok(salt)
+}
+
+fn tell_of_identifiers(before: Option<&Value>, now: &Value, args: &AddArgs) {
+    match before {
+        Some(before) if before == now => return,
+        Some(_) => say(
+            "people's identifiers differ from those that a federation's services have got so far",
+        ),
+        None if args.salt_file.is_some() => {}
+        None => say(
+            "people's identifiers depend on the new salt in this definition: keep backups. If services know people from another \
+             server, run this again with --salt-file before anybody signs in",
+        ),
+    }
+    if now[GENERATOR]["attribute"].is_null() {
+        say(
+            "identifiers are made from user names. If a user name can change or pass to somebody else, run this again with --id-attribute",
+        );
+    }
+}
+
+fn tell_of_scopes(client: &Client) {
+    let Ok(settings) = documents::all(client, crate::settings::SETTINGS) else {
+        return;
+    };
+    let mut settings = settings.iter();
+    if !settings.any(|one| one.key == "saml.scopes" && one.content.is_some()) {
+        say(
+            "identifiers and affiliations need your domain. Unless the nodes' files have it: castor settings set saml.scopes DOMAIN",
+        );
+    }
+}

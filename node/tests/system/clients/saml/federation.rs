@@ -1,0 +1,534 @@
+//! The release tests that the federation SWAMID offers to identity providers, as services in a signed file.
+//!
+//! A Shibboleth SP with Debian's attribute map and attribute policy is all of these services. The sets that SWAMID expects are
+//! compared with what the SP lets through, and their size with what Castor has recorded: the SP drops what it does not know.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use castor_authn::password::{DEFAULT_COST, hash};
+use castor_config::clock::Rng;
+use castor_saml::binding::POST;
+use castor_saml::keys::{Certificate, Credential};
+use castor_saml::namespace::{ASSERTION, PROTOCOL, SIGNATURE};
+use castor_saml::signature::sign;
+use castor_saml::xml::{Draft, Namespace, Writer};
+use serde_json::{Value, json};
+
+use super::LIMIT;
+use super::applications::{run, start_apache, start_shibd, write_files};
+use crate::support::demo::Demo;
+use crate::support::program::{Program, client_file, free_ports};
+use crate::support::visitor::Visitor;
+use crate::support::wait;
+
+const MD: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.0:metadata");
+const RPI: Namespace = Namespace::new("mdrpi", "urn:oasis:names:tc:SAML:metadata:rpi");
+const ATTR: Namespace = Namespace::new("mdattr", "urn:oasis:names:tc:SAML:metadata:attribute");
+
+const HOME: &str = "https://home.example.org/";
+const ABROAD: &str = "https://abroad.example.org/";
+const COCO_1: &str = "http://www.geant.net/uri/dataprotection-code-of-conduct/v1";
+const COCO_2: &str = "https://refeds.org/category/code-of-conduct/v2";
+const RESEARCH: &str = "http://refeds.org/category/research-and-scholarship";
+
+/// Attributes, by the ids of Debian's map.
+const PART_1: &str = "eppn eduPersonOrcid schacDateOfBirth displayName cn givenName sn assurance affiliation \
+                      unscoped-affiliation schacHomeOrganizationType norEduPersonNIN personalIdentityNumber";
+const PART_2: &str =
+    "eppn mail displayName cn givenName sn o norEduOrgAcronym c co schacHomeOrganization";
+const PART_3: &str = "eppn displayName cn givenName schacDateOfBirth sn mail";
+const CIVIC_NUMBERS: &str = "norEduPersonNIN personalIdentityNumber";
+
+/// What Debian's map lacks.
+const FURTHER: [(&str, &str); 8] = [
+    ("eduPersonOrcid", "1.3.6.1.4.1.5923.1.1.1.16"),
+    ("schacDateOfBirth", "1.3.6.1.4.1.25178.1.2.3"),
+    ("norEduPersonNIN", "1.3.6.1.4.1.2428.90.1.5"),
+    ("norEduOrgAcronym", "1.3.6.1.4.1.2428.90.1.6"),
+    ("personalIdentityNumber", "1.2.752.29.4.13"),
+    ("c", "2.5.4.6"),
+    ("co", "0.9.2342.19200300.100.1.43"),
+    ("eduPersonUniqueId", "1.3.6.1.4.1.5923.1.1.1.13"),
+];
+
+const PASSWORD: &str = "a password for the test";
+const PERSON: &str = r#"
+displayName = "Ada Test"
+cn = "Ada Test"
+givenName = "Ada"
+sn = "Test"
+mail = "ada@example.edu"
+uid = "ada"
+employeeNumber = "1815"
+memberOf = ["cn=checked,dc=example"]
+eduPersonAffiliation = ["member", "student", "guest"]
+eduPersonEntitlement = "urn:example:private"
+eduPersonOrcid = "https://orcid.org/0000-0000-0000-0000"
+schacDateOfBirth = "20000101"
+norEduPersonNIN = "200001010000"
+personalIdentityNumber = "200001010000"
+schacPersonalUniqueCode = ["urn:schac:personalUniqueCode:int:esi:example.edu:7", "urn:schac:personalUniqueCode:se:card:9"]
+"#;
+const VALUES: &str = r#"["o=Example University", "c=SE", "co=Sweden", "norEduOrgAcronym=EU",
+    "schacHomeOrganizationType=urn:schac:homeOrganizationType:eu:higherEducationInstitution",
+    "eduPersonAssurance=https://refeds.org/assurance/ID/unique",
+    "eduPersonAssurance=https://refeds.org/assurance/IAP/medium if memberOf=cn=checked,dc=example"]"#;
+
+/// A service of the federation.
+struct Service {
+    name: &'static str,
+    registrar: &'static str,
+    categories: Vec<String>,
+    /// Its `subject-id:req`.
+    identifier: Option<&'static str>,
+    required: String,
+    expected: String,
+}
+
+/// SWAMID's twelve, its test of the European Student Identifier, and a service that is not in the signed file.
+fn services() -> Vec<Service> {
+    let service = |name, categories: &[&str], required: &str, expected: &str| Service {
+        name,
+        registrar: HOME,
+        categories: categories.iter().map(|one| (*one).to_owned()).collect(),
+        identifier: None,
+        required: required.to_owned(),
+        expected: expected.to_owned(),
+    };
+    let access = |name, expected: &str| {
+        let category = format!("https://refeds.org/category/{name}");
+        service(
+            name,
+            &[&category],
+            "",
+            &format!("affiliation schacHomeOrganization {expected}"),
+        )
+    };
+    let coco = |name, category, set| service(name, &[category], set, set);
+    let abroad = |name, category| Service {
+        registrar: ABROAD,
+        ..service(
+            name,
+            &[category],
+            &format!("{PART_3} {CIVIC_NUMBERS}"),
+            PART_3,
+        )
+    };
+    let asking = |wish, gets, service: Service| Service {
+        identifier: Some(wish),
+        expected: format!("{} {gets}", service.expected),
+        ..service
+    };
+    let esi = "https://myacademicid.org/entity-categories/esi";
+    vec![
+        coco("assurance", COCO_1, "eppn assurance"),
+        service("noec", &[], "eppn mail", ""),
+        access("anonymous", ""),
+        access("pseudonymous", "pairwise-id assurance"),
+        access(
+            "personalized",
+            "subject-id displayName givenName sn mail assurance",
+        ),
+        asking(
+            "pairwise-id",
+            "pairwise-id",
+            coco("cocov2-1", COCO_2, PART_1),
+        ),
+        asking("subject-id", "subject-id", coco("cocov2-2", COCO_2, PART_2)),
+        asking("any", "pairwise-id", abroad("cocov2-3", COCO_2)),
+        coco("cocov1-1", COCO_1, PART_1),
+        coco("cocov1-2", COCO_1, PART_2),
+        abroad("cocov1-3", COCO_1),
+        service(
+            "rands",
+            &[RESEARCH],
+            "",
+            "eppn mail displayName givenName sn affiliation assurance",
+        ),
+        service(
+            "esi",
+            &[esi, COCO_2],
+            "affiliation",
+            "schacPersonalUniqueCode affiliation",
+        ),
+        service("unsigned", &[RESEARCH, COCO_2], "mail", ""),
+    ]
+}
+
+/// The policy of a member of SWAMID: civic numbers only at home, and assurance for research, too.
+fn policy() -> Value {
+    json!({ "@class": "org.apereo.cas.services.ChainingAttributeReleasePolicy", "policies": [
+        { "@class": "FederationAttributeReleasePolicy", "requestable": ["schacDateOfBirth"] },
+        { "@class": "FederationAttributeReleasePolicy", "registrars": [HOME], "categories": ["code-of-conduct"],
+          "requestable": ["norEduPersonNIN", "personalIdentityNumber"] },
+        { "@class": "org.apereo.cas.support.saml.services.MetadataEntityAttributesAttributeReleasePolicy",
+          "entityAttribute": "http://macedir.org/entity-category", "entityAttributeValues": [RESEARCH],
+          "allowedAttributes": ["eduPersonAssurance"] },
+    ]})
+}
+
+#[test]
+fn the_release_tests_of_swamid_get_exactly_their_attributes() {
+    let mut folder = tempfile::Builder::new();
+    let folder = folder
+        .permissions(fs::Permissions::from_mode(0o755))
+        .tempdir();
+    let folder = folder.expect("a folder");
+    let root = folder.path();
+    let demo = start_castor(root);
+    let ([port], services) = (free_ports(), services());
+    let origin = format!("http://127.0.0.1:{port}");
+    let map = attribute_map();
+    let _programs = start_shibboleth(&demo, root, port, &map);
+    join(&demo, root, &origin, &map);
+
+    let mut visitor = Visitor::named(&demo, "ada", PASSWORD);
+    let mut seen = BTreeMap::new();
+    for service in &services {
+        let handler = format!("{origin}/{}/Shibboleth.sso", service.name);
+        let page = visitor.visit(&format!("{handler}/Login?target={handler}/Session"));
+        let session: Value = serde_json::from_str(&page.body)
+            .unwrap_or_else(|_| panic!("{}: {}", service.name, page.body));
+        assert!(
+            session["identity_provider"].is_string(),
+            "{}: {session}",
+            service.name
+        );
+        let attributes = session["attributes"].as_array().into_iter().flatten();
+        let attributes: BTreeMap<String, Value> = attributes
+            .map(|one| {
+                (
+                    one["name"].as_str().expect("a name").to_owned(),
+                    one["values"].clone(),
+                )
+            })
+            .collect();
+        let mut expected: Vec<&str> = service.expected.split_whitespace().collect();
+        expected.sort_unstable();
+        assert_eq!(
+            attributes.keys().collect::<Vec<_>>(),
+            expected,
+            "{}",
+            service.name
+        );
+        let decisions = decisions(&demo, service);
+        let released = decisions.iter().filter(|one| one["released"] == true);
+        assert_eq!(
+            released.count(),
+            expected.len(),
+            "{}: {decisions:?}",
+            service.name
+        );
+        seen.insert(service.name, attributes);
+    }
+    assert_eq!(visitor.typed, 1);
+    let value = |service: &str, name: &str| seen[service][name].to_string();
+    assert_eq!(value("rands", "eppn"), r#"["ada@example.edu"]"#);
+    assert_eq!(
+        value("anonymous", "affiliation"),
+        r#"["student@example.edu","member@example.edu"]"#
+    );
+    assert_eq!(
+        value("assurance", "assurance")
+            .matches("https://refeds.org/assurance")
+            .count(),
+        3
+    );
+    assert!(!value("esi", "schacPersonalUniqueCode").contains("card"));
+    assert_eq!(
+        value("personalized", "subject-id"),
+        r#"["a1d61e69781f8a765f4734f1110ca8f3fbbfe7520bf5786cabb4f7d3d4fb9920@example.edu"]"#
+    );
+    assert_eq!(
+        value("personalized", "subject-id"),
+        value("cocov2-2", "subject-id")
+    );
+    assert_eq!(
+        value("pseudonymous", "pairwise-id"),
+        r#"["DXMQZHAPC5LCIDPTTNZ7XLQDAR5YEN2D@example.edu"]"#
+    );
+    assert_ne!(
+        value("pseudonymous", "pairwise-id"),
+        value("cocov2-1", "pairwise-id")
+    );
+    commands_give_reasons(&demo);
+}
+
+fn entity_id(name: &str) -> String {
+    format!("https://{name}.example.org/shibboleth")
+}
+
+fn said(demo: &Demo, command: &[&str]) -> String {
+    let output = demo.admin(1, command);
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// What Castor has recorded of the one sign-in to a service.
+fn decisions(demo: &Demo, service: &Service) -> Vec<Value> {
+    let entity_id = entity_id(service.name);
+    wait::until("the sign-in is recorded", LIMIT, || {
+        let found = said(
+            demo,
+            &[
+                "audit",
+                "why",
+                "--attributes",
+                "--application",
+                &entity_id,
+                "--json",
+            ],
+        );
+        let found: Value = serde_json::from_str(&found).expect("JSON");
+        found["refusals"][0]["decisions"].as_array().cloned()
+    })
+}
+
+fn commands_give_reasons(demo: &Demo) {
+    for (name, line) in [
+        (
+            "cocov2-3",
+            "released mail: the application requires it, and has the category code-of-conduct",
+        ),
+        (
+            "cocov2-3",
+            "released pairwise-id: the application asks for it with subject-id:req any",
+        ),
+        (
+            "cocov2-3",
+            "held back norEduPersonNIN: the application requires it, but it is not among",
+        ),
+        (
+            "unsigned",
+            "held back mail: the application claims code-of-conduct, and no signature",
+        ),
+    ] {
+        let entity_id = entity_id(name);
+        for command in [
+            &["accounts", "test", "ada", "--saml", "--service", &entity_id],
+            &["audit", "why", "--user", "ada", "--application", &entity_id],
+        ] {
+            let said = said(demo, command);
+            assert!(said.contains(line), "{command:?}: {said}");
+        }
+    }
+    assert!(
+        !said(demo, &["audit", "why"]).contains("held back"),
+        "these are no refusals"
+    );
+}
+
+fn start_castor(root: &Path) -> Demo {
+    let hash = hash(PASSWORD, DEFAULT_COST, &Rng::system()).expect("a hash");
+    let users =
+        format!("[[user]]\nname = \"ada\"\npassword = \"{hash}\"\n[user.attributes]{PERSON}");
+    let demo = Demo::start_with(&["--users", &write(root, "users.toml", &users)]);
+    for (key, value) in [
+        ("saml.scopes", "example.edu"),
+        ("saml.attribute_values", VALUES),
+    ] {
+        run(&demo, &["settings", "set", key, value]);
+    }
+    write_files(&demo, root);
+    demo
+}
+
+/// Returns the path of the file.
+fn write(root: &Path, name: &str, text: &str) -> String {
+    let path = root.join(name);
+    fs::write(&path, text).expect("a file");
+    path.display().to_string()
+}
+
+/// Debian's map, with the attributes that it has in comments.
+fn attribute_map() -> String {
+    let map = fs::read_to_string("/etc/shibboleth/attribute-map.xml").expect("Debian's map");
+    let mut parts = map.split("<!--");
+    let mut whole = parts.next().unwrap_or_default().to_owned();
+    for (comment, rest) in parts.filter_map(|part| part.split_once("-->")) {
+        if comment.trim_start().starts_with("<Attribute ") {
+            whole.push_str(comment);
+        }
+        whole.push_str(rest);
+    }
+    let further =
+        FURTHER.map(|(id, oid)| format!("<Attribute name=\"urn:oid:{oid}\" id=\"{id}\"/>\n"));
+    whole.replace(
+        "</Attributes>",
+        &format!("{}</Attributes>", further.concat()),
+    )
+}
+
+fn start_shibboleth(demo: &Demo, root: &Path, port: u16, map: &str) -> [Program; 2] {
+    write(root, "attribute-map.xml", map);
+    let for_each = |text: fn(&str) -> String| {
+        services()
+            .iter()
+            .map(|one| text(one.name))
+            .collect::<String>()
+    };
+    let applications = for_each(|name| {
+        format!(
+            r#"<ApplicationOverride id="{name}" entityID="{}"><Sessions handlerURL="/{name}/Shibboleth.sso" relayState="ss:mem"
+            checkAddress="false" handlerSSL="false" cookieProps="http" redirectLimit="exact"/></ApplicationOverride>"#,
+            entity_id(name)
+        )
+    });
+    let locations = for_each(|name| {
+        format!("<Location /{name}/>\nShibRequestSetting applicationId {name}\n</Location>\n")
+    });
+    let template = |name| fs::read_to_string(client_file(name)).expect("a template");
+    let settings = template("saml/federation.xml").replace("@APPLICATIONS@", &applications);
+    let config = template("saml/federation.conf").replace("@LOCATIONS@", &locations);
+    [
+        start_shibd(demo, root, &settings),
+        start_apache(root, &config.replace("@PORT@", &port.to_string()), port),
+    ]
+}
+
+/// Signs the file of the federation, and connects it as an operator does. The last service hands in its own metadata.
+fn join(demo: &Demo, root: &Path, origin: &str, map: &str) {
+    let certificate = fs::read_to_string(root.join("certificate.pem")).expect("a certificate");
+    let certificate = Certificate::read(&certificate)
+        .expect("a certificate")
+        .base64();
+    let group = |services: &[Service]| {
+        Draft::write(MD, "EntitiesDescriptor", [("ID", "_all")], |group| {
+            services
+                .iter()
+                .for_each(|one| one.write(group, origin, map, &certificate));
+        })
+    };
+    let services = services();
+    let (members, stranger) = services.split_at(services.len() - 1);
+    let signer = include_str!("../../../../saml/testdata/idp.crt");
+    let key = Credential::read(include_str!("../../../../saml/testdata/idp.key"), signer);
+    let signed = sign(group(members), &key.expect("a key")).expect("a signature");
+    let (all, signer) = (
+        write(root, "all.xml", signed.text()),
+        write(root, "federation.crt", signer),
+    );
+    let add = ["saml", "federation", "add", &all, "--certificate", &signer];
+    let salt = write(root, "salt", "a salt of the old server\n");
+    let moved = [
+        "--salt-file",
+        &salt,
+        "--encoding",
+        "BASE64",
+        "--id-attribute",
+        "employeeNumber",
+    ];
+    let added = said(demo, &[&add[..], &moved].concat());
+    assert!(
+        said(demo, &add).starts_with("as before"),
+        "a second run keeps the salt"
+    );
+
+    let id = added
+        .split([' ', ','])
+        .find(|word| word.parse::<u64>().is_ok())
+        .expect("an id");
+    let mut definition: Value =
+        serde_json::from_str(&said(demo, &["services", "get", id])).expect("JSON");
+    definition["attributeReleasePolicy"] = policy();
+    let mut unsigned = definition.clone();
+    let members = unsigned.as_object_mut().expect("an object");
+    members.shift_remove("storedVersion");
+    unsigned["id"] = json!(7);
+    unsigned["evaluationOrder"] = json!(9001);
+    unsigned["metadataLocation"] = json!(write(root, "own.xml", group(stranger).text()));
+    unsigned["metadataSignatureLocation"] = Value::Null;
+    for definition in [definition, unsigned] {
+        run(
+            demo,
+            &[
+                "services",
+                "put",
+                &write(root, "definition.json", &definition.to_string()),
+            ],
+        );
+    }
+    wait::until("every node knows the services", LIMIT, || {
+        let knows = |node| {
+            let listed = demo.admin(node, &["saml", "list"]).stdout;
+            let listed = String::from_utf8_lossy(&listed);
+            services
+                .iter()
+                .all(|one| listed.contains(&entity_id(one.name)))
+        };
+        (0..3).all(knows).then_some(())
+    });
+}
+
+impl Service {
+    /// `map` has the official names of attributes.
+    fn write(&self, group: &mut Writer, origin: &str, map: &str, certificate: &str) {
+        let id = entity_id(self.name);
+        group.element(MD, "EntityDescriptor", [("entityID", &*id)], |entity| {
+            entity.element(MD, "Extensions", [], |extensions| {
+                self.write_claims(extensions)
+            });
+            let protocols = [("protocolSupportEnumeration", PROTOCOL.uri)];
+            entity.element(MD, "SPSSODescriptor", protocols, |role| {
+                role.element(MD, "KeyDescriptor", [], |key| {
+                    key.element(SIGNATURE, "KeyInfo", [], |info| {
+                        info.element(SIGNATURE, "X509Data", [], |data| {
+                            data.leaf(SIGNATURE, "X509Certificate", [], certificate)
+                        });
+                    });
+                });
+                let location = format!("{origin}/{}/Shibboleth.sso/SAML2/POST", self.name);
+                let consumer = [("index", "0"), ("Binding", POST), ("Location", &*location)];
+                role.leaf(MD, "AssertionConsumerService", consumer, "");
+                role.element(
+                    MD,
+                    "AttributeConsumingService",
+                    [("index", "0")],
+                    |wishes| {
+                        let required = self.required.split_whitespace().map(|id| (id, "true"));
+                        for (id, is_required) in
+                            required.chain([("eduPersonOrcid", "false"), ("entitlement", "false")])
+                        {
+                            let (before, _) = map
+                                .split_once(&format!("\" id=\"{id}\""))
+                                .expect("it is in the map");
+                            let name = before.rsplit('"').next().expect("its name");
+                            wishes.leaf(
+                                MD,
+                                "RequestedAttribute",
+                                [("Name", name), ("isRequired", is_required)],
+                                "",
+                            );
+                        }
+                    },
+                );
+            });
+        });
+    }
+
+    fn write_claims(&self, extensions: &mut Writer) {
+        extensions.leaf(
+            RPI,
+            "RegistrationInfo",
+            [("registrationAuthority", self.registrar)],
+            "",
+        );
+        let categories = self
+            .categories
+            .iter()
+            .map(|one| ("http://macedir.org/entity-category", &**one));
+        let identifier = self
+            .identifier
+            .map(|wish| ("urn:oasis:names:tc:SAML:profiles:subject-id:req", wish));
+        extensions.element(ATTR, "EntityAttributes", [], |claims| {
+            for (name, value) in categories.chain(identifier) {
+                claims.element(ASSERTION, "Attribute", [("Name", name)], |claim| {
+                    claim.leaf(ASSERTION, "AttributeValue", [], value)
+                });
+            }
+        });
+    }
+}
