@@ -1,12 +1,14 @@
 //! `bench tokens`: what applications with OpenID Connect cost the nodes, beside one with CAS.
 //!
 //! The bench starts a cluster of its own with two such applications: tokens for one are signed with RSA, for the other with P-256.
-//! What is compared takes turns, one request after the other, and its cost is the processor time of all nodes.
+//! What is compared takes turns. A validation and an exchange cost processor time of all nodes. `userinfo` and introspection are
+//! compared with a bare handler: one node and one handler answer as fast as they can, and what each needs for a request is its rate.
 //!
 //! Promises: every answer is checked; a code that all nodes get at the same moment must give tokens once at most, and these must
 //! have ended afterwards. Does not: measure latency.
 
 mod app;
+mod repeat;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,6 +19,7 @@ use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use clap::{Args, value_parser};
 use tokio::process::Command;
+use tokio::task::JoinSet;
 
 use super::constant::{Answer as Same, Answers};
 use super::demo::Demo;
@@ -36,6 +39,7 @@ use crate::run::build::as_f64;
 use crate::run::{Kind, Run};
 use crate::stop::Stop;
 use app::App;
+use repeat::{REPEATS, repeat};
 
 const NODES: usize = 3;
 /// Signatures in the measurement of one.
@@ -53,9 +57,12 @@ pub struct Settings {
     /// The castor program, which starts the cluster
     #[arg(long, value_name = "FILE", default_value = "target/release/castor")]
     pub castor: PathBuf,
-    /// Requests of each kind in a turn
-    #[arg(long, default_value_t = 200, value_parser = value_parser!(u64).range(1..=1_000))]
+    /// Validations or exchanges in a turn
+    #[arg(long, default_value_t = 600, value_parser = value_parser!(u64).range(1..=1_000))]
     pub count: u64,
+    /// Validations or exchanges that are under way at the same time
+    #[arg(long, default_value_t = 32, value_parser = value_parser!(u16).range(1..=256))]
+    pub connections: u16,
     /// Turns of each kind
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u64).range(1..=1_000))]
     pub turns: u64,
@@ -85,6 +92,7 @@ struct Bench<'a> {
     person: Person,
     tally: Tally,
     count: u64,
+    connections: usize,
 }
 
 /// Runs it.
@@ -111,6 +119,7 @@ pub async fn run(
             person: people.into_iter().next().context("nobody signed in")?,
             tally: Tally::default(),
             count: settings.count,
+            connections: settings.connections.into(),
         };
         let costs = bench.measure(settings.turns, folder.path()).await?;
         let races = bench.race(settings.races).await?;
@@ -184,37 +193,45 @@ impl Bench<'_> {
         let bare = StandIns::start(folder, &answers, &self.lab.cluster, None).await?;
         let bare_url = bare.urls.first().context("no bare handler")?.clone();
         let bare_group = bare.groups().into_iter().next().unwrap_or_default();
+        let node = Group::new("node", [first.pid]);
+        let userinfo = App::userinfo(&first.url, &token);
+        let introspection = App::RSA.introspection(&first.url, &token);
+        let constant = Call::get(format!("{bare_url}/login"));
         let progress = Progress::new("turns", turns);
         for _ in 0..turns {
             if self.lab.stop.is_set() {
                 break;
             }
             let calls = self.validations().await;
-            all.validation += self.cost(calls, "authenticationSuccess", None).await;
+            all.validation += self.cost(calls, "authenticationSuccess").await;
             for (app, cost) in [(App::RSA, &mut all.rsa), (App::P256, &mut all.p256)] {
                 let calls = self.exchanges(app).await?;
-                *cost += self.cost(calls, "id_token", None).await;
+                *cost += self.cost(calls, "id_token").await;
             }
-            let calls = self.each(|url| App::userinfo(url, &token));
-            all.userinfo += self.cost(calls, "\"sub\"", None).await;
-            let calls = self.each(|url| App::RSA.introspection(url, &token));
-            all.introspection += self.cost(calls, "\"active\":true", None).await;
-            let calls = self.each(|_| Call::get(format!("{bare_url}/login")));
-            all.bare += self.cost(calls, "\"sub\"", Some(&bare_group)).await;
+            for (call, right, server, cost) in [
+                (&userinfo, "\"sub\"", &node, &mut all.userinfo),
+                (
+                    &introspection,
+                    "\"active\":true",
+                    &node,
+                    &mut all.introspection,
+                ),
+                (&constant, "\"sub\"", &bare_group, &mut all.bare),
+            ] {
+                let before = server.spent();
+                repeat(&self.lab.client, call, right).await?;
+                *cost += server.spent().saturating_sub(before);
+            }
             progress.tick();
         }
         progress.finish();
         bare.stop().await;
-        let done = u32::try_from(turns * self.count).unwrap_or(u32::MAX).max(1);
-        for cost in [
-            &mut all.validation,
-            &mut all.rsa,
-            &mut all.p256,
-            &mut all.userinfo,
-            &mut all.introspection,
-            &mut all.bare,
-        ] {
-            *cost /= done;
+        let in_all = |each| u32::try_from(turns * each).unwrap_or(u32::MAX).max(1);
+        for cost in [&mut all.validation, &mut all.rsa, &mut all.p256] {
+            *cost /= in_all(self.count);
+        }
+        for cost in [&mut all.userinfo, &mut all.introspection, &mut all.bare] {
+            *cost /= in_all(REPEATS);
         }
         Ok(all)
     }
@@ -222,11 +239,6 @@ impl Bench<'_> {
     fn url(&self, index: u64) -> &str {
         let index = usize::try_from(index).unwrap_or(0);
         &self.lab.cluster.node(index % NODES).url
-    }
-
-    /// A request for each turn, to the nodes in turn.
-    fn each(&self, make: impl Fn(&str) -> Call) -> Vec<Call> {
-        (0..self.count).map(|index| make(self.url(index))).collect()
     }
 
     /// Tickets that wait for their validation at another node.
@@ -267,19 +279,27 @@ impl Bench<'_> {
         App::access_token(&answer).context("no access token")
     }
 
-    /// Sends these requests one after the other. Returns the processor time that a group needed, by default the nodes. Every answer
-    /// must contain a text.
-    async fn cost(&mut self, calls: Vec<Call>, right: &str, group: Option<&Group>) -> Duration {
-        let group = group.unwrap_or(&self.nodes).clone();
-        let before = group.spent();
-        for call in calls {
-            match self.lab.client.call(call).await {
-                Ok(answer) if answer.text().contains(right) => self.tally.right(),
-                Ok(answer) => refused(&mut self.tally, &answer),
-                Err(error) => (self.tally).mistake(Mistake::Unanswered, || error.to_string()),
+    /// Sends these requests, and returns the processor time that the nodes needed. Every answer must contain a text.
+    async fn cost(&mut self, calls: Vec<Call>, right: &str) -> Duration {
+        let before = self.nodes.spent();
+        let (mut calls, mut under_way) = (calls.into_iter(), JoinSet::new());
+        loop {
+            for call in calls.by_ref().take(self.connections - under_way.len()) {
+                let client = self.lab.client.clone();
+                under_way.spawn(async move { client.call(call).await });
+            }
+            match under_way.join_next().await {
+                None => return self.nodes.spent().saturating_sub(before),
+                Some(Ok(Ok(answer))) if answer.text().contains(right) => self.tally.right(),
+                Some(Ok(Ok(answer))) => refused(&mut self.tally, &answer),
+                Some(Ok(Err(error))) => self.unanswered(&error),
+                Some(Err(error)) => self.unanswered(&error),
             }
         }
-        group.spent().saturating_sub(before)
+    }
+
+    fn unanswered(&mut self, error: &dyn std::error::Error) {
+        (self.tally).mistake(Mistake::Unanswered, || error.to_string());
     }
 
     /// Shows codes at all nodes at the same moment. Returns how many of them had one winner at most, whose tokens had ended.
