@@ -9,6 +9,7 @@ pub mod decisions;
 pub mod doctor;
 pub mod documents;
 pub mod factors;
+pub mod federation;
 pub mod keys;
 pub mod lifecycle;
 pub mod mail;

@@ -17,6 +17,7 @@ mod cluster;
 pub mod cluster_settings;
 mod console;
 mod factors;
+pub mod federation;
 pub mod files;
 mod http;
 mod ldap;
@@ -56,6 +57,7 @@ pub use cluster::Cluster;
 pub use cluster_settings::{Settings, Shared, Unfit};
 pub use console::{Console, Operator};
 pub use factors::Factors;
+pub use federation::Federation;
 pub use http::{Http, HttpTls};
 pub use ldap::{Directories, Directory, Groups, Scope};
 pub use live::Live;
@@ -118,6 +120,8 @@ section! {
         oidc: Oidc,
         /// What SAML answers say.
         saml: Saml,
+        /// What the SAML metadata says about the institution.
+        federation: Federation,
         /// Mail to people.
         mail: Mail,
         /// What people see.

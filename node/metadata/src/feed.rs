@@ -25,6 +25,17 @@ use castor_services::saml::{MetadataSignature, MetadataSource, SamlTerms};
 /// Stands in the URL of a server that is asked by the digest of an entity id.
 const BY_DIGEST: &str = "{sha1}{0}";
 
+/// The URL at which an MDQ server has an entity. `template` has `{0}` for its id.
+pub fn query_url(template: &str, entity_id: &str) -> String {
+    if template.contains(BY_DIGEST) {
+        let id = digest(&SHA1_FOR_LEGACY_USE_ONLY, entity_id.as_bytes());
+        let id = format!("%7Bsha1%7D{}", hexadecimal(id.as_ref()));
+        return template.replace(BY_DIGEST, &id);
+    }
+    let id = utf8_percent_encode(entity_id, NON_ALPHANUMERIC).to_string();
+    template.replace("{0}", &id)
+}
+
 /// A source, and what makes its metadata acceptable. Definitions that agree in both share what was read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Feed {
@@ -59,15 +70,7 @@ impl Feed {
     pub(crate) fn url_of(&self, entity_id: &str) -> Option<String> {
         match &self.source {
             MetadataSource::Url(url) => Some(url.clone()),
-            MetadataSource::Query(template) if template.contains(BY_DIGEST) => {
-                let id = digest(&SHA1_FOR_LEGACY_USE_ONLY, entity_id.as_bytes());
-                let id = format!("%7Bsha1%7D{}", hexadecimal(id.as_ref()));
-                Some(template.replace(BY_DIGEST, &id))
-            }
-            MetadataSource::Query(template) => {
-                let id = utf8_percent_encode(entity_id, NON_ALPHANUMERIC).to_string();
-                Some(template.replace("{0}", &id))
-            }
+            MetadataSource::Query(template) => Some(query_url(template, entity_id)),
             _ => None,
         }
     }

@@ -34,6 +34,7 @@ use castor_services::{RegisteredService, Registry};
 use attempts::Attempts;
 use copy::Copy;
 use feed::Feed;
+pub use feed::query_url;
 pub use network::Network;
 use state::{Conditions, State};
 use twins::Twins;

@@ -97,6 +97,15 @@ impl Certificate {
         self.kind
     }
 
+    /// The length of an RSA key.
+    pub fn rsa_bits(&self) -> Option<usize> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(&self.der).ok()?;
+        match parsed.public_key().parsed() {
+            Ok(PublicKey::RSA(key)) => Some(key.key_size()),
+            _ => None,
+        }
+    }
+
     /// The end of the certificate's validity. Nothing here refuses an older certificate: most metadata keeps them.
     pub fn not_after(&self) -> Timestamp {
         self.not_after

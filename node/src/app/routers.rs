@@ -196,6 +196,7 @@ fn operators(
         saml_report(shared),
         saml_trial(shared, Arc::clone(services)),
     )
+    .with_federation(shared.saml.clone(), shared.outbound.clone())
 }
 
 fn saml_report(shared: &Shared) -> SamlReport {

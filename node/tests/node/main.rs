@@ -10,6 +10,7 @@
 )]
 
 mod actuator;
+mod federation;
 mod help_desk;
 mod lists;
 mod mistakes;

@@ -15,7 +15,7 @@ const TEMPLATES_MAX: usize = 64;
 /// Most instructions of one page; the built-in pages need a few hundred.
 const FUEL: u64 = 100_000;
 
-const BUILT_IN: [(&str, &str); 17] = [
+const BUILT_IN: [(&str, &str); 18] = [
     ("base.html", include_str!("../templates/base.html")),
     ("facts.html", include_str!("../templates/facts.html")),
     ("login.html", include_str!("../templates/login.html")),
@@ -50,6 +50,10 @@ const BUILT_IN: [(&str, &str); 17] = [
         include_str!("../templates/new_password.html"),
     ),
     ("error.html", include_str!("../templates/error.html")),
+    (
+        "application_error.html",
+        include_str!("../templates/application_error.html"),
+    ),
     ("post.html", include_str!("../templates/post.html")),
 ];
 

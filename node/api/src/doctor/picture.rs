@@ -154,6 +154,8 @@ pub struct Picture {
     pub oidc_clients: usize,
     /// What these applications use.
     pub oidc_provider: OidcProvider,
+    /// Whether the settings say that the institution is in a federation.
+    pub in_federation: bool,
     pub certificates: Vec<Certificates>,
     pub settings: Settings,
     pub log_folder: PathBuf,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use castor_proto::limits::SERVICE_URL_MAX;
-use http::{HeaderName, Request, Uri, header};
+use http::{HeaderName, Method, Request, Uri, header};
 use http_body_util::Full;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -58,11 +58,34 @@ pub(super) struct Answers {
 
 /// The certificate that the public address shows.
 #[derive(Clone, Debug)]
-pub(super) struct Shown {
+pub(crate) struct Shown {
     /// When it ends, in seconds since the Unix epoch.
-    pub(super) expires: i64,
+    pub(crate) expires: i64,
     /// Why this host does not trust it.
-    pub(super) problem: Option<String>,
+    pub(crate) problem: Option<String>,
+}
+
+/// What came back for one page.
+#[derive(Clone, Debug)]
+pub(crate) struct Opened {
+    /// An error says why there is none.
+    pub(crate) status: Result<u16, String>,
+    pub(crate) certificate: Option<Shown>,
+}
+
+/// Asks whether a page of the public address is there.
+pub(crate) async fn open(url: &str, ca_file: Option<&Path>) -> Opened {
+    let (status, certificate) = match Witness::new(ca_file) {
+        Ok(witness) => {
+            let answer = request(Method::HEAD, url, None, &witness).await;
+            (answer.map(|answer| answer.status), witness.shown())
+        }
+        Err(why) => (Err(why), None),
+    };
+    Opened {
+        status,
+        certificate,
+    }
 }
 
 /// Asks the public address three times at once.
@@ -74,10 +97,11 @@ pub(super) async fn ask(url: &str, settings: &Settings, token: &str) -> Result<A
     let address = "https://example.org/";
     let long = format!("{address}{}", "x".repeat(SERVICE_URL_MAX - address.len()));
     let id_header = settings.request_id_header.as_deref();
+    let get = async |url: String| request(Method::GET, &url, id_header, &witness).await;
     let (home, long, arrived) = tokio::join!(
-        get(format!("{url}/"), id_header, &witness),
-        get(format!("{url}/?service={long}"), id_header, &witness),
-        get(format!("{url}/doctor?token={token}"), id_header, &witness),
+        get(format!("{url}/")),
+        get(format!("{url}/?service={long}")),
+        get(format!("{url}/doctor?token={token}")),
     );
     let arrived = arrived.and_then(|answer| {
         let arrived = serde_json::from_slice(&answer.body);
@@ -89,11 +113,7 @@ pub(super) async fn ask(url: &str, settings: &Settings, token: &str) -> Result<A
         })?;
         Ok((arrived, answer.local))
     });
-    let certificate = witness
-        .shown
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clone();
+    let certificate = witness.shown();
     Ok(Answers {
         home,
         long,
@@ -102,18 +122,20 @@ pub(super) async fn ask(url: &str, settings: &Settings, token: &str) -> Result<A
     })
 }
 
-async fn get(
-    url: String,
+async fn request(
+    method: Method,
+    url: &str,
     id_header: Option<&str>,
     witness: &Arc<Witness>,
 ) -> Result<Answer, String> {
-    tokio::time::timeout(LIMIT, exchange(&url, id_header, witness))
+    tokio::time::timeout(LIMIT, exchange(method, url, id_header, witness))
         .await
         .map_err(|_| format!("no answer within {} s", LIMIT.as_secs()))?
         .map_err(|error| format!("{error:#}"))
 }
 
 async fn exchange(
+    method: Method,
     url: &str,
     id_header: Option<&str>,
     witness: &Arc<Witness>,
@@ -139,7 +161,9 @@ async fn exchange(
         .await?;
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let authority = uri.authority().map_or(host, |authority| authority.as_str());
-    let mut request = Request::get(path)
+    let mut request = Request::builder()
+        .method(method)
+        .uri(path)
         .header(header::HOST, authority)
         .header(header::USER_AGENT, format!("castor-doctor/{VERSION}"))
         .header(header::CONNECTION, "close")
@@ -174,6 +198,11 @@ impl Witness {
         let inner = inner.map_err(|error| format!("{error}; install ca-certificates"))?;
         let shown = Mutex::default();
         Ok(Arc::new(Self { inner, shown }))
+    }
+
+    fn shown(&self) -> Option<Shown> {
+        let shown = self.shown.lock();
+        shown.unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 

@@ -7,9 +7,10 @@
 //! | [`report`] | shows what was found |
 //!
 //! What the nodes know comes from the asked one; [`castor_api::doctor`] judges it. Promises: it changes nothing, shows no secret, and
-//! asks no address but that node's socket and `http.public_url`.
+//! asks no address but that node's socket and `http.public_url`. For a member of a federation, the node asks the MDQ servers of its
+//! definitions.
 
-mod ask;
+pub(crate) mod ask;
 mod front;
 mod report;
 
@@ -52,9 +53,13 @@ pub(super) fn run(args: &DoctorArgs) -> Done {
     let client = Client::new(&args.node)?;
     let picture = client.get_within("/admin/v1/doctor", NODE_TIME)?;
     let picture: Picture = read_answer(&picture)?;
+    let mut checks = client.runtime().block_on(examine(&picture));
+    if picture.in_federation {
+        checks.extend(crate::saml::metadata::examine(&client));
+    }
     let report = Report {
         node: picture.status.node.clone(),
-        checks: client.runtime().block_on(examine(&picture)),
+        checks,
         accepted: args.accept.clone(),
     };
     if args.json {

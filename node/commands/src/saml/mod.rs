@@ -1,9 +1,10 @@
-//! `castor saml list|add|federation|keys|import|import-ids`.
+//! `castor saml list|add|federation|metadata|keys|import|import-ids`.
 
 mod add;
 mod federation;
 mod import_ids;
 mod looked_up;
+pub(crate) mod metadata;
 mod owners;
 mod shibpid;
 
@@ -53,6 +54,9 @@ enum SamlCommand {
     /// Connects the services of a federation.
     #[command(subcommand)]
     Federation(federation::FederationCommand),
+    /// Shows and checks the metadata of the identity provider.
+    #[command(subcommand)]
+    Metadata(metadata::MetadataCommand),
     /// Changes the keys that sign.
     #[command(subcommand)]
     Keys(KeysCommand),
@@ -124,6 +128,7 @@ pub(super) fn run(args: &SamlArgs) -> Done {
         SamlCommand::List(asked) => list(asked),
         SamlCommand::Add(args) => add::run(args),
         SamlCommand::Federation(command) => federation::run(command),
+        SamlCommand::Metadata(command) => metadata::run(command),
         SamlCommand::Import { folder, asked } => import(folder, asked),
         SamlCommand::ImportIds(args) => import_ids::run(args),
         SamlCommand::Keys(KeysCommand::Init { bits, days, asked }) => {

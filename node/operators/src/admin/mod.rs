@@ -19,6 +19,7 @@ mod documents;
 mod events;
 mod everywhere;
 mod factors;
+mod federation;
 mod fill;
 mod find;
 mod help_desk;
@@ -53,8 +54,10 @@ use castor_cluster::snapshot::Snapshots;
 use castor_config::Live;
 use castor_ops::audit::Audit;
 use castor_ops::health::Health;
+use castor_ops::outbound::Outbound;
 use castor_services::Registry;
 use castor_sso::factors::{Factors, Unreadable};
+use castor_sso::saml::Saml;
 use castor_sso::slo::Slo;
 
 pub use access::{Actor, Helper, authorise};
@@ -109,6 +112,7 @@ pub struct Admin {
     questions: Option<Questions>,
     saml: Option<SamlReport>,
     saml_trial: Option<SamlTrial>,
+    federation: Option<federation::Federation>,
 }
 
 /// Why a request of an operator cannot be done now.
@@ -200,6 +204,7 @@ impl Admin {
             questions: None,
             saml: None,
             saml_trial: None,
+            federation: None,
         }
     }
 
@@ -257,6 +262,13 @@ impl Admin {
     pub fn with_saml(mut self, report: SamlReport, trial: SamlTrial) -> Self {
         self.saml = Some(report);
         self.saml_trial = Some(trial);
+        self
+    }
+
+    /// Shows the metadata of the identity provider, and fetches the copies that federations have of it.
+    #[must_use]
+    pub fn with_federation(mut self, saml: Saml, outbound: Outbound) -> Self {
+        self.federation = Some(federation::Federation { saml, outbound });
         self
     }
 
@@ -388,6 +400,8 @@ impl Admin {
         Router::new()
             .route("/admin/v1/saml", get(saml::show))
             .route("/admin/v1/saml/trial", post(saml::try_visit))
+            .route("/admin/v1/saml/metadata", get(federation::show))
+            .route("/admin/v1/saml/metadata/copies", post(federation::copies))
             .route("/admin/v1/saml/keys", post(saml::add))
             .route("/admin/v1/saml/keys/activate", post(saml::activate))
             .route("/admin/v1/saml/keys/retire", post(saml::retire))

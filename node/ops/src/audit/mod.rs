@@ -148,6 +148,8 @@ actions! {
     SamlResponseFailed = "SAML2_RESPONSE_FAILED",
     /// A SAML message was refused: the application that it names did not write it.
     SamlRequestFailed = "SAML2_REQUEST_FAILED",
+    /// Somebody came to the page for people whom a SAML application has not let in.
+    SamlErrorReported = "SAML2_ERROR_REPORTED",
     /// An application got tokens of OpenID Connect or OAuth 2.
     TokensCreated = "OAUTH2_ACCESS_TOKEN_RESPONSE_CREATED",
     /// An application asked for tokens and got none.

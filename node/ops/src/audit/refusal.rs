@@ -173,6 +173,18 @@ reasons! {
     SamlNotPossible = "saml_not_possible":
         "The SAML application asks for something that it cannot have, so it got an error instead of the person. Change its \
          settings or its definition.",
+    MissesAttributes = "application_misses_attributes":
+        "The person came from a SAML application that is said to miss attributes. See what it gets with `castor accounts test \
+         NAME --saml --service ENTITY-ID`. Then add the value to the account, or release the attribute.",
+    MissesMethod = "application_misses_method":
+        "The person came from a SAML application that is said to want another way of signing in, mostly a second factor. See \
+         what the person has with `castor factors show NAME`.",
+    MissesPermission = "application_misses_permission":
+        "The person came from a SAML application that is said not to admit them. Its operators decide that, often by \
+         affiliation, entitlement or assurance. See what it gets with `castor accounts test NAME --saml --service ENTITY-ID`.",
+    FailedAtApplication = "failed_at_application":
+        "The person came from a SAML application at which the sign-in is said to have failed. Ask its operators, and let an \
+         administrator run `castor saml metadata check`.",
     WrongClient = "wrong_client":
         "The application did not prove who it is, so it got no tokens. Compare client id and secret in its settings with what \
          `castor oidc show CLIENT` prints.",

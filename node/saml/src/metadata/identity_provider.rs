@@ -2,11 +2,28 @@
 
 use super::{Endpoint, METADATA, Texts, UI, XML};
 use crate::keys::Certificate;
-use crate::namespace::{PROTOCOL, SIGNATURE};
+use crate::namespace::{ASSERTION, PROTOCOL, SIGNATURE};
 use crate::xml::{self, Attributes, Draft, Limits, Namespace, Writer};
 
 const ALGORITHM: Namespace = Namespace::new("alg", "urn:oasis:names:tc:SAML:metadata:algsupport");
-const SCOPE: Namespace = Namespace::new("shibmd", "urn:mace:shibboleth:metadata:1.0");
+/// Of `Scope`.
+pub const SCOPE: Namespace = Namespace::new("shibmd", "urn:mace:shibboleth:metadata:1.0");
+/// Of `EntityAttributes`.
+pub const ENTITY_ATTRIBUTES: Namespace =
+    Namespace::new("mdattr", "urn:oasis:names:tc:SAML:metadata:attribute");
+/// Of the `contactType` that marks a security contact.
+pub const REFEDS: Namespace = Namespace::new("remd", "http://refeds.org/metadata");
+
+/// The value of this `contactType`.
+pub const SECURITY_CONTACT: &str = "http://refeds.org/metadata/contactType/security";
+/// The entity attribute with the categories whose services get their attributes.
+pub const CATEGORY_SUPPORT: &str = "http://macedir.org/entity-category-support";
+/// The entity attribute with the rules that an institution follows.
+pub const CERTIFICATION: &str = "urn:oasis:names:tc:SAML:attribute:assurance-certification";
+/// Its values for the versions of Sirtfi. Who follows the second also names the first.
+pub const SIRTFI: [&str; 2] = ["https://refeds.org/sirtfi", "https://refeds.org/sirtfi2"];
+
+const URI: &str = "urn:oasis:names:tc:SAML:2.0:attrname-format:uri";
 
 /// What services may sign with. Some take the first entry that they know, so nothing weaker stands here.
 const SIGNING: [&str; 2] = [
@@ -32,9 +49,17 @@ pub struct IdentityProvider {
     /// At least one.
     pub sign_on_services: Vec<Endpoint>,
     pub display_names: Texts,
-    pub logo: Option<Logo>,
+    pub descriptions: Texts,
+    pub information_urls: Texts,
+    pub privacy_urls: Texts,
+    /// Each with its language, unless it is for all.
+    pub logos: Vec<(Option<String>, Logo)>,
+    /// The values of [`CATEGORY_SUPPORT`].
+    pub categories: Vec<String>,
+    /// The values of [`CERTIFICATION`].
+    pub certifications: Vec<String>,
     pub organization: Option<Organization>,
-    pub contact: Option<Contact>,
+    pub contacts: Vec<Contact>,
 }
 
 /// The picture that services show beside the name.
@@ -46,20 +71,30 @@ pub struct Logo {
     pub height: u32,
 }
 
-/// Who runs the identity provider.
+/// Who runs the identity provider. The schema demands at least one text of each kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Organization {
-    /// At least one.
     pub names: Texts,
-    pub url: String,
+    pub display_names: Texts,
+    pub urls: Texts,
 }
 
-/// Whom operators of services ask when something does not work.
+/// Somebody to write to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contact {
-    pub name: String,
+    pub kind: ContactKind,
+    pub name: Option<String>,
     /// The address without `mailto:`.
     pub email: String,
+}
+
+/// What a contact is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ContactKind {
+    Technical,
+    Support,
+    Administrative,
+    Security,
 }
 
 impl IdentityProvider {
@@ -73,21 +108,38 @@ impl IdentityProvider {
                 for method in SIGNING {
                     extensions.leaf(ALGORITHM, "SigningMethod", [("Algorithm", method)], "");
                 }
+                self.write_attributes(extensions);
             });
             self.write_role(entity);
             if let Some(organization) = &self.organization {
                 organization.write(entity);
             }
-            if let Some(contact) = &self.contact {
-                let kind = [("contactType", "technical")];
-                entity.element(METADATA, "ContactPerson", kind, |person| {
-                    person.leaf(METADATA, "GivenName", [], &contact.name);
-                    let address = format!("mailto:{}", contact.email);
-                    person.leaf(METADATA, "EmailAddress", [], &address);
-                });
+            for contact in &self.contacts {
+                contact.write(entity);
             }
         });
         draft.into_text()
+    }
+
+    fn write_attributes(&self, extensions: &mut Writer) {
+        let mut all = vec![
+            (CATEGORY_SUPPORT, &self.categories),
+            (CERTIFICATION, &self.certifications),
+        ];
+        all.retain(|(_, values)| !values.is_empty());
+        if all.is_empty() {
+            return;
+        }
+        extensions.element(ENTITY_ATTRIBUTES, "EntityAttributes", [], |attributes| {
+            for (name, values) in all {
+                let name = [("Name", name), ("NameFormat", URI)];
+                attributes.element(ASSERTION, "Attribute", name, |attribute| {
+                    for value in values {
+                        attribute.leaf(ASSERTION, "AttributeValue", [], value);
+                    }
+                });
+            }
+        });
     }
 
     /// The schema prescribes the order.
@@ -118,7 +170,14 @@ impl IdentityProvider {
     }
 
     fn write_extensions(&self, role: &mut Writer) {
-        let has_information = self.logo.is_some() || !self.display_names.is_empty();
+        let texts = [
+            ("DisplayName", &self.display_names),
+            ("Description", &self.descriptions),
+            ("InformationURL", &self.information_urls),
+            ("PrivacyStatementURL", &self.privacy_urls),
+        ];
+        let has_information =
+            !self.logos.is_empty() || texts.iter().any(|(_, texts)| !texts.is_empty());
         if self.scopes.is_empty() && !has_information {
             return;
         }
@@ -130,10 +189,15 @@ impl IdentityProvider {
                 return;
             }
             extensions.element(UI, "UIInfo", [], |information| {
-                write_texts(information, UI, "DisplayName", &self.display_names);
-                if let Some(logo) = &self.logo {
+                for (name, texts) in texts {
+                    write_texts(information, UI, name, texts);
+                }
+                for (language, logo) in &self.logos {
                     let (width, height) = (logo.width.to_string(), logo.height.to_string());
-                    let size = [("width", &*width), ("height", &*height)];
+                    let mut size = Attributes::from([("width", &*width), ("height", &*height)]);
+                    if let Some(language) = language {
+                        size = size.with_in(XML, "lang", language);
+                    }
                     information.leaf(UI, "Logo", size, &logo.url);
                 }
             });
@@ -143,12 +207,37 @@ impl IdentityProvider {
 
 impl Organization {
     fn write(&self, writer: &mut Writer) {
-        let languages = self.names.keys().cloned();
-        let urls = languages.map(|language| (language, self.url.clone()));
         writer.element(METADATA, "Organization", [], |writer| {
             write_texts(writer, METADATA, "OrganizationName", &self.names);
-            write_texts(writer, METADATA, "OrganizationDisplayName", &self.names);
-            write_texts(writer, METADATA, "OrganizationURL", &urls.collect());
+            write_texts(
+                writer,
+                METADATA,
+                "OrganizationDisplayName",
+                &self.display_names,
+            );
+            write_texts(writer, METADATA, "OrganizationURL", &self.urls);
+        });
+    }
+}
+
+impl Contact {
+    fn write(&self, writer: &mut Writer) {
+        let of_type = |name| Attributes::new().with("contactType", name);
+        let kind = match self.kind {
+            ContactKind::Technical => of_type("technical"),
+            ContactKind::Support => of_type("support"),
+            ContactKind::Administrative => of_type("administrative"),
+            // The schema of SAML has no type for it.
+            ContactKind::Security => {
+                of_type("other").with_in(REFEDS, "contactType", SECURITY_CONTACT)
+            }
+        };
+        writer.element(METADATA, "ContactPerson", kind, |person| {
+            if let Some(name) = &self.name {
+                person.leaf(METADATA, "GivenName", [], name);
+            }
+            let address = format!("mailto:{}", self.email);
+            person.leaf(METADATA, "EmailAddress", [], &address);
         });
     }
 }

@@ -3,9 +3,10 @@
 //! - [`read`] takes the text of a publisher, about one service or a whole federation, and returns the services that the
 //!   caller wants. [`Trust`] says what makes the text acceptable. [`extract()`] makes it shorter.
 //! - [`ServiceProvider`] is one service, and chooses where a message to it goes.
-//! - [`IdentityProvider`] writes our own metadata.
+//! - [`IdentityProvider`] writes our own metadata, and [`entity()`] finds the copy that a federation has of it.
 
 mod endpoint;
+mod entity;
 mod error;
 mod extract;
 mod identity_provider;
@@ -21,9 +22,13 @@ mod validity;
 mod tests;
 
 pub use endpoint::{Consumer, Endpoint, NoEndpoint, Wish};
+pub use entity::entity;
 pub use error::Error;
 pub use extract::{Extract, extract};
-pub use identity_provider::{Contact, IdentityProvider, Logo, Organization, scopes};
+pub use identity_provider::{
+    CATEGORY_SUPPORT, CERTIFICATION, Contact, ContactKind, ENTITY_ATTRIBUTES, IdentityProvider,
+    Logo, Organization, REFEDS, SCOPE, SECURITY_CONTACT, SIRTFI, scopes,
+};
 pub use service_provider::{RequestedAttribute, ServiceProvider};
 pub use source::{LENGTH_MAX, Metadata, Stamp, Trust, read, read_as};
 pub use validity::Validity;
@@ -35,9 +40,9 @@ use crate::xml::{self, Limits, Namespace};
 /// Texts by their language, such as `en`.
 pub type Texts = BTreeMap<String, String>;
 
-const METADATA: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.0:metadata");
-const UI: Namespace = Namespace::new("mdui", "urn:oasis:names:tc:SAML:metadata:ui");
-const XML: Namespace = Namespace::new("xml", "http://www.w3.org/XML/1998/namespace");
+pub const METADATA: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.0:metadata");
+pub const UI: Namespace = Namespace::new("mdui", "urn:oasis:names:tc:SAML:metadata:ui");
+pub const XML: Namespace = Namespace::new("xml", "http://www.w3.org/XML/1998/namespace");
 
 /// The entity id in the metadata of a single entity, whatever its role.
 #[must_use]

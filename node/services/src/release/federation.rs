@@ -346,6 +346,13 @@ impl Federation {
         Some((name, ground))
     }
 
+    /// The categories whose services get all that the category stands for.
+    pub(super) fn supported(&self) -> impl Iterator<Item = Category> {
+        let is_withheld = |name: &&str| self.withheld.iter().any(|one| is_same(one, name));
+        let categories = self.categories.iter().copied();
+        categories.filter(move |one| !one.attributes().iter().any(is_withheld))
+    }
+
     /// What it releases, in words.
     pub fn says(&self) -> String {
         let categories: Vec<&str> = self.categories.iter().map(|one| one.name()).collect();

@@ -403,9 +403,9 @@ impl AttributeRelease {
             .filter_map(|policy| policy.condition.as_ref())
     }
 
-    /// The entity categories for which it releases attributes, as metadata names them. One may come twice.
+    /// The entity categories for which it releases all attributes, as metadata names them. One may come twice.
     pub fn categories(&self) -> Vec<&str> {
-        let own = self.federations().flat_map(|one| &one.categories);
+        let own = self.federations().flat_map(Federation::supported);
         let own = own.flat_map(|category| category.uris().iter().copied());
         let others = self.conditions().flat_map(|condition| match condition {
             Condition::EntityAttribute { name, values, .. } if name == CATEGORY => {

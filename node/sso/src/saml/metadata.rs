@@ -4,13 +4,18 @@ use axum::Extension;
 use axum::body::Body;
 use axum::response::Response;
 use castor_saml::binding::{POST, REDIRECT, SIMPLE_SIGN, SOAP};
-use castor_saml::metadata::{Endpoint, IdentityProvider};
+use castor_saml::metadata::{
+    Contact, ContactKind, Endpoint, IdentityProvider, Logo, Organization, SIRTFI, Texts,
+};
 use http::{HeaderValue, StatusCode, header};
 
 use super::Saml;
+use super::error::PLACEHOLDERS;
 use super::issuer::Issuer;
 use crate::sign_in::assets::{ASK_AGAIN, knows};
 use crate::sign_in::request::HttpRequest;
+use castor_config::Config;
+use castor_config::federation::{FederationContacts, Pages, Translated};
 use castor_web::headers;
 use castor_web::pages::ErrorKind;
 use castor_web::paths::{
@@ -31,37 +36,10 @@ const NAME_ID_FORMATS: [&str; 4] = [
 /// Answers `GET /idp/metadata`.
 pub(crate) async fn get(Extension(saml): Extension<Saml>, request: HttpRequest) -> Response {
     let context = request.context();
-    let config = context.sso.config.load();
-    let keys = saml.inner.keys.load();
-    let (Some(issuer), Some(_)) = (Issuer::of(&config), keys.active()) else {
+    let Some(text) = saml.metadata(&context.sso.config.load()) else {
         tracing::info!("no SAML metadata: set http.public_url, and run `castor saml keys init`");
         return context.error(ErrorKind::Missing);
     };
-    let endpoint = |binding: &str, path: &str| Endpoint {
-        binding: binding.to_owned(),
-        location: issuer.url(path),
-        response_location: None,
-    };
-    let identity_provider = IdentityProvider {
-        entity_id: issuer.entity_id.clone(),
-        scopes: config.saml.scopes.clone(),
-        error_url: Some(issuer.url(SAML_ERROR)),
-        signing: keys.published().cloned().collect(),
-        logout_services: vec![
-            endpoint(REDIRECT, SAML_REDIRECT_SLO),
-            endpoint(POST, SAML_POST_SLO),
-        ],
-        name_id_formats: NAME_ID_FORMATS.map(str::to_owned).to_vec(),
-        sign_on_services: vec![
-            endpoint(REDIRECT, SAML_REDIRECT_SSO),
-            endpoint(POST, SAML_POST_SSO),
-            endpoint(SIMPLE_SIGN, SAML_SIMPLE_SIGN_SSO),
-            endpoint(SOAP, SAML_ECP),
-        ],
-        display_names: [("en".to_owned(), config.web.title.clone())].into(),
-        ..IdentityProvider::default()
-    };
-    let text = identity_provider.write();
     let tag = format!("\"{}\"", blake3::hash(text.as_bytes()).to_hex());
     let mut response = Response::new(Body::empty());
     if knows(context.headers, &tag) {
@@ -79,8 +57,82 @@ pub(crate) async fn get(Extension(saml): Extension<Saml>, request: HttpRequest) 
     response
 }
 
-/// Answers `GET /idp/error`: the page for people whose sign-in has failed at an application.
-pub(crate) async fn error(request: HttpRequest) -> Response {
-    let context = request.context();
-    context.error_as(StatusCode::OK, ErrorKind::Failed)
+impl Saml {
+    /// The metadata of the identity provider; `None` while it has no address or no key.
+    pub fn metadata(&self, config: &Config) -> Option<String> {
+        let (issuer, keys) = (Issuer::of(config)?, self.inner.keys.load());
+        keys.active()?;
+        let endpoint = |binding: &str, path: &str| Endpoint {
+            binding: binding.to_owned(),
+            location: issuer.url(path),
+            response_location: None,
+        };
+        let identity_provider = IdentityProvider {
+            entity_id: issuer.entity_id.clone(),
+            scopes: config.saml.scopes.clone(),
+            error_url: Some(issuer.url(SAML_ERROR) + PLACEHOLDERS),
+            signing: keys.published().cloned().collect(),
+            logout_services: vec![
+                endpoint(REDIRECT, SAML_REDIRECT_SLO),
+                endpoint(POST, SAML_POST_SLO),
+            ],
+            name_id_formats: NAME_ID_FORMATS.map(str::to_owned).to_vec(),
+            sign_on_services: vec![
+                endpoint(REDIRECT, SAML_REDIRECT_SSO),
+                endpoint(POST, SAML_POST_SSO),
+                endpoint(SIMPLE_SIGN, SAML_SIMPLE_SIGN_SSO),
+                endpoint(SOAP, SAML_ECP),
+            ],
+            ..institution(config)
+        };
+        Some(identity_provider.write())
+    }
+}
+
+/// What the settings say about the institution.
+fn institution(config: &Config) -> IdentityProvider {
+    let own = &config.federation;
+    let texts = |texts: &Option<Translated>| texts.as_ref().map(|texts| texts.0.clone());
+    let title = || Texts::from([("en".to_owned(), config.web.title.clone())]);
+    let display_names = texts(&own.name).unwrap_or_else(title);
+    let languages: Vec<&str> = display_names.keys().map(String::as_str).collect();
+    let pages = |pages: &Option<Pages>| Some(pages.as_ref()?.by_language(&languages));
+    let named = texts(&own.organization.name).zip(pages(&own.organization.url));
+    let logos = own.logos.iter().flat_map(|logos| &logos.0).map(|logo| {
+        let (url, width, height) = (logo.url.clone(), logo.width, logo.height);
+        (logo.language.clone(), Logo { url, width, height })
+    });
+    let sirtfi = SIRTFI.iter().take(own.sirtfi.into());
+    IdentityProvider {
+        descriptions: texts(&own.description).unwrap_or_default(),
+        information_urls: pages(&own.information_url).unwrap_or_default(),
+        privacy_urls: pages(&own.privacy_url).unwrap_or_default(),
+        logos: logos.collect(),
+        categories: own.categories.iter().map(|uri| uri.0.clone()).collect(),
+        certifications: sirtfi.map(|uri| (*uri).to_owned()).collect(),
+        organization: named.map(|(names, urls)| Organization {
+            display_names: texts(&own.organization.display_name)
+                .unwrap_or_else(|| display_names.clone()),
+            names,
+            urls,
+        }),
+        contacts: contacts(&own.contacts),
+        display_names,
+        ..IdentityProvider::default()
+    }
+}
+
+fn contacts(contacts: &FederationContacts) -> Vec<Contact> {
+    let all = [
+        (ContactKind::Technical, &contacts.technical),
+        (ContactKind::Support, &contacts.support),
+        (ContactKind::Administrative, &contacts.administrative),
+        (ContactKind::Security, &contacts.security),
+    ];
+    let set = all.into_iter().filter_map(|(kind, contact)| {
+        let contact = contact.clone()?;
+        let (name, email) = (contact.name, contact.email);
+        Some(Contact { kind, name, email })
+    });
+    set.collect()
 }

@@ -2,7 +2,8 @@
 //!
 //! | path | file |
 //! |---|---|
-//! | `/idp/metadata`, `/idp/shibboleth`, `/idp/error` | [`metadata`] |
+//! | `/idp/metadata`, `/idp/shibboleth` | [`metadata`] |
+//! | `/idp/error` | [`error`] |
 //! | `/idp/profile/SAML2/…/SSO` | [`single_sign_on`] |
 //! | `/idp/profile/SAML2/…/SLO` | [`single_logout`] |
 //! | `/idp/profile/SAML2/SOAP/ECP` | [`ecp`]: a sign-in without a browser |
@@ -25,6 +26,7 @@ mod checks;
 mod contexts;
 mod ecp;
 mod errand;
+mod error;
 mod issuer;
 mod keys;
 mod metadata;
@@ -107,7 +109,7 @@ impl Saml {
         let table: [(&str, MethodRouter<Arc<Sso>>); 10] = [
             (SAML_METADATA, get(metadata::get)),
             (SAML_SHIBBOLETH, get(metadata::get)),
-            (SAML_ERROR, get(metadata::error)),
+            (SAML_ERROR, get(error::get)),
             (SAML_REDIRECT_SSO, get(single_sign_on::redirect)),
             (SAML_POST_SSO, post(single_sign_on::post)),
             (

@@ -357,7 +357,11 @@ async fn metadata_tells_where_errors_lead_and_is_sent_only_when_it_changed() {
     let mut browser = Browser::new();
     let first = stage.get(&mut browser, "/cas/idp/metadata").await;
     let page = "https://sso.example.edu/cas/idp/error";
-    assert!(first.body.contains(&format!("errorURL=\"{page}\"")));
+    assert!(
+        first
+            .body
+            .contains(&format!("errorURL=\"{page}?code=ERRORURL_CODE&amp;"))
+    );
     let answer = stage.get(&mut browser, "/cas/idp/error?x=y").await;
     assert_eq!(answer.status, StatusCode::OK);
     let tag = first.header("etag");

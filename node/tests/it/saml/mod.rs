@@ -4,6 +4,7 @@ mod application;
 mod client;
 mod contexts;
 mod definitions;
+mod error_page;
 mod federation;
 mod fetched;
 mod fields;

@@ -3,6 +3,7 @@
 //! The hidden fields of the login form are written here and not in the template, because scripts search for them byte
 //! for byte. A template only places them.
 
+mod application_error;
 mod consent;
 mod device;
 mod factor;
@@ -20,6 +21,7 @@ use super::messages::{self, Texts};
 use super::paths::OIDC_DEVICE;
 use super::{Look, templates};
 
+pub use application_error::{ApplicationErrorPage, Missed};
 pub use consent::{ConsentPage, learns};
 pub use device::{CodeFailure, DevicePage, DeviceQuestion};
 pub use factor::{
@@ -283,6 +285,8 @@ pub enum Page {
         /// Hidden fields.
         fields: Vec<(String, String)>,
     },
+    /// Says why an application has not let somebody in.
+    ApplicationError(Box<ApplicationErrorPage>),
     /// An error page.
     Error {
         /// Its kind.
@@ -344,6 +348,10 @@ impl Look {
                 service,
                 fields,
             } => ("post.html", post_context(action, service, fields, texts)),
+            Page::ApplicationError(page) => {
+                let context = page.context(&own_url("account"), texts);
+                ("application_error.html", context)
+            }
             Page::Error { kind, reference } => {
                 let login_url = own_url("login");
                 let own = error_context(*kind, reference.as_deref(), &login_url, texts);

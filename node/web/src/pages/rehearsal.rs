@@ -5,7 +5,8 @@ use minijinja::{Value, context};
 use super::{
     AccountState, ConsentPage, DevicePage, ErrorKind, ExpiringPage, FactorFailure, FactorField,
     FactorNotice, FactorNoticePage, FactorPage, Failure, LoginPage, NewCodes, NewPasswordPage,
-    NotTaken, Page, Part, PasswordEnd, ServiceInfo, WarnPage, device, flow_fields, signed_out,
+    NotTaken, Page, Part, PasswordEnd, ServiceInfo, WarnPage, application_error, device,
+    flow_fields, signed_out,
 };
 use crate::language::LanguageWishes;
 use crate::{Look, WebError};
@@ -126,6 +127,8 @@ pub(super) fn plain_pages() -> Vec<Page> {
         },
     ];
     pages.extend(device::samples().map(|page| Page::Device(Box::new(page))));
+    let samples = application_error::samples();
+    pages.extend(samples.map(|page| Page::ApplicationError(Box::new(page))));
     pages.extend(ErrorKind::ALL.map(|kind| Page::Error {
         kind,
         reference: Some("1234abcd".into()),

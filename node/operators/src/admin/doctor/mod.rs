@@ -475,6 +475,7 @@ impl Admin {
             behind: self.behind(),
             oidc_clients: self.oidc_clients().len(),
             oidc_provider: self.oidc_provider(),
+            in_federation: self.is_in_federation(),
             ..picture
         }))
     }

@@ -2,7 +2,7 @@
 
 use crate::binding::{POST, REDIRECT};
 use crate::metadata::{
-    Contact, Endpoint, IdentityProvider, Logo, Organization, Texts, entity_id, scopes,
+    Contact, ContactKind, Endpoint, IdentityProvider, Logo, Organization, Texts, entity_id, scopes,
 };
 use crate::testdata::{curve, idp, sp};
 
@@ -38,19 +38,25 @@ fn the_document_has_the_order_of_the_schema() {
         name_id_formats: vec!["urn:oasis:names:tc:SAML:2.0:nameid-format:transient".into()],
         sign_on_services: endpoints("SSO"),
         display_names: texts(&[("en", "Example & Co"), ("de", "Beispiel")]),
-        logo: Some(Logo {
-            url: "https://cas.example.org/logo.png".into(),
-            width: 80,
-            height: 60,
-        }),
+        logos: vec![(
+            None,
+            Logo {
+                url: "https://cas.example.org/logo.png".into(),
+                width: 80,
+                height: 60,
+            },
+        )],
         organization: Some(Organization {
             names: texts(&[("en", "Example")]),
-            url: "https://example.org".into(),
+            display_names: texts(&[("en", "Example")]),
+            urls: texts(&[("en", "https://example.org")]),
         }),
-        contact: Some(Contact {
-            name: "Help desk".into(),
+        contacts: vec![Contact {
+            kind: ContactKind::Technical,
+            name: Some("Help desk".into()),
             email: "help@example.org".into(),
-        }),
+        }],
+        ..IdentityProvider::default()
     };
     assert_eq!(provider.write(), include_str!("idp.xml").trim_end());
     let read = (entity_id(&provider.write()), scopes(&provider.write()));
