@@ -72,9 +72,20 @@ async fn only_applications_with_a_secret_can_ask_about_tokens() {
 
 #[tokio::test]
 async fn a_code_that_two_show_at_once_is_good_for_one_at_most() {
+    race_for_codes(20).await;
+}
+
+#[tokio::test]
+#[ignore = "takes long; make clients runs it"]
+async fn a_thousand_races_for_a_code_have_one_winner_at_most() {
+    race_for_codes(1_000).await;
+}
+
+/// Shows each code at three nodes at once.
+async fn race_for_codes(rounds: u32) {
     let stage = Stage::start(3).await;
     let mut browser = Browser::new();
-    for round in 0..20 {
+    for round in 0..rounds {
         if round % 20 == 0 {
             browser = Browser::new();
             browser.sign_in(stage.router(0), "/cas/login").await;

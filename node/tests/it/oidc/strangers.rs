@@ -8,7 +8,7 @@ use super::application::{
     request, text,
 };
 use crate::util::log::Log;
-use crate::util::{Answer, Browser};
+use crate::util::{Answer, Browser, Callback};
 
 /// Asserts that this is a page of Castor which leads nowhere.
 #[track_caller]
@@ -110,13 +110,14 @@ async fn one_kind_of_ticket_does_not_pass_for_another() {
         let answer = stage.redeem(0, NOTES, other, &[]).await;
         refused(&answer, 400, "invalid_grant");
     }
-    // Other tickets live in the same store as the sessions behind refresh tokens.
-    for other in [ticket.clone(), ticket.replacen("ST-", "PGT-", 1)] {
-        let answer = stage.renew(0, NOTES, &other, &[]).await;
-        refused(&answer, 400, "invalid_grant");
-    }
-    let says = validate(portal, &ticket).await;
+    let callback = Callback::start("200 OK").await;
+    callback.is_trusted_by(&stage.cluster);
+    let proxying = format!("{ticket}&pgtUrl=https://localhost:{}/pgt", callback.port);
+    let says = validate(portal, &proxying).await;
     assert!(says.contains("authenticationSuccess"), "{says}");
+    let pgt = callback.parameter("pgtId");
+    let answer = stage.renew(0, NOTES, &pgt, &[]).await;
+    refused(&answer, 400, "invalid_grant");
     assert_eq!(stage.userinfo(0, access).await.status, StatusCode::OK);
 }
 
