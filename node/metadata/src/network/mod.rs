@@ -7,7 +7,7 @@
 mod download;
 mod fetch;
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, TryLockError, Weak};
 use std::time::Duration;
 
 use castor_proto::ids::NodeName;
@@ -73,6 +73,11 @@ impl Providers {
             before.take(PLACES_MAX).count() as u32
         };
         let mut copies = Copy::all(&network.documents.versions().read());
+        // A copy whose parts were on their way may be read at this moment.
+        let is_reading = matches!(
+            self.0.followed.turn.try_lock(),
+            Err(TryLockError::WouldBlock)
+        );
         let (mut due, mut used) = (Vec::new(), Vec::new());
         for (feed, refresh) in Feed::all_in(services) {
             let MetadataSource::Url(url) = feed.source.clone() else {
@@ -84,7 +89,9 @@ impl Providers {
             let copy = found.map(|found| copies.swap_remove(found));
             let fetched = copy.as_ref().map_or(Timestamp::MIN, Copy::fetched);
             used.push((url.clone(), fetched));
-            let good = copy.as_ref().filter(|_| !self.needs_another(&feed, &url));
+            let good = copy
+                .as_ref()
+                .filter(|_| is_reading || !self.needs_another(&feed, &url));
             if good.is_none_or(|copy| copy.is_due(refresh, now)) {
                 let pace = pace(place(&url), good.filter(|copy| !copy.has_ended(now)));
                 let has_copy = good.is_some();

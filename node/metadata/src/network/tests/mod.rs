@@ -449,6 +449,14 @@ async fn applications_stay_while_a_new_copy_is_on_its_way() {
     // The other order is possible when a node asks for what it lacks.
     for (change, expected) in changes.into_iter().rev().zip([OLD, NEW]) {
         documents.change(vec![change], "n2").await.unwrap();
+        // Nothing is fetched again while the node reads what has come.
+        let (providers, services) = (&follower.providers, &follower.services);
+        tokio::task::block_in_place(|| {
+            let _reading = providers.0.followed.turn.lock();
+            let due = providers.fetch_due(services, now() + minutes(2));
+            tokio::runtime::Handle::current().block_on(due);
+        });
+        assert_eq!(publisher.asked(), 1);
         follower.providers.refresh(&follower.services, now());
         assert_eq!(follower.knows(WIKI, now()).as_deref(), Ok(expected));
     }
