@@ -12,7 +12,7 @@ use crate::cas::{self, TicketAnswer, read_ticket_answer};
 use crate::cluster::Cluster;
 use crate::crowd;
 use crate::history::History;
-use crate::http::{Call, Client};
+use crate::http::{Client, HttpRequest};
 use crate::person::{self, Person, SignIn};
 use crate::progress::Progress;
 use crate::stop::Stop;
@@ -110,7 +110,7 @@ impl Lab {
         for node in nodes.filter(|node| !node.ops_url.is_empty()) {
             let answer = self
                 .client
-                .call(Call::get(format!("{}/ready", node.ops_url)))
+                .call(HttpRequest::get(format!("{}/ready", node.ops_url)))
                 .await;
             match answer {
                 Ok(answer) if answer.status == 200 => {}
@@ -134,13 +134,13 @@ impl Lab {
     pub async fn look_at_forms(&self, client: &Client, services: usize) -> anyhow::Result<()> {
         let front = &self.cluster.front;
         let page = format!("{front}/login");
-        let answer = client.call(Call::get(&page)).await;
+        let answer = client.call(HttpRequest::get(&page)).await;
         person::login_form(&page, answer)
             .map_err(|other| Unhealthy(format!("{page}: {}", other.advice())))?;
         for (number, _) in (0_u64..).zip(0..services.min(SERVICES_LOOKED_AT)) {
             let service = self.service(number);
             let answer = client
-                .call(Call::get(cas::login_url(front, &service)))
+                .call(HttpRequest::get(cas::login_url(front, &service)))
                 .await;
             let what = match read_ticket_answer(answer, &service) {
                 TicketAnswer::Form => continue,

@@ -12,7 +12,7 @@ use http::{HeaderName, HeaderValue, Uri, header};
 use crate::cas::{self, TicketAnswer, form, validation, validation::Validation};
 use crate::history::{History, Op, Out, Pending};
 use crate::http::cookies::Jar;
-use crate::http::{Answer, Call, CallError, Lease};
+use crate::http::{Answer, CallError, HttpRequest, Lease};
 use crate::lab::Lab;
 
 /// The answer to an attempt to sign in.
@@ -185,7 +185,7 @@ impl Person {
         let url = form::destination(&cas::login_url(base, service), &form.action);
         let mut fields = form.hidden;
         fields.push((form.code_field, code()));
-        let call = Call::post_form(url.map_err(SignIn::NoForm)?, &fields);
+        let call = HttpRequest::post_form(url.map_err(SignIn::NoForm)?, &fields);
         self.call(call).await.map_err(SignIn::Failed)
     }
 
@@ -195,12 +195,12 @@ impl Person {
         username: &str,
         password: &str,
     ) -> Result<Answer, SignIn> {
-        let page = self.call(Call::get(page_url)).await;
+        let page = self.call(HttpRequest::get(page_url)).await;
         let (form, url) = login_form(page_url, page)?;
         let mut fields = form.hidden;
         fields.push((form.username_field, username.to_owned()));
         fields.push((form.password_field, password.to_owned()));
-        let call = Call::post_form(url, &fields);
+        let call = HttpRequest::post_form(url, &fields);
         self.call(call).await.map_err(SignIn::Failed)
     }
 
@@ -226,7 +226,9 @@ impl Person {
             session: self.session.clone(),
             service: service.to_owned(),
         });
-        let answer = self.call(Call::get(cas::login_url(base, service))).await;
+        let answer = self
+            .call(HttpRequest::get(cas::login_url(base, service)))
+            .await;
         let answer = cas::read_ticket_answer(answer, service);
         pending.end(|history| issued(history, &answer));
         answer
@@ -237,7 +239,11 @@ impl Person {
         let pending = self.lab.history.begin(base, || Op::Logout {
             session: self.session.clone(),
         });
-        let answer = match self.clone().call(Call::get(format!("{base}/logout"))).await {
+        let answer = match self
+            .clone()
+            .call(HttpRequest::get(format!("{base}/logout")))
+            .await
+        {
             Ok(answer) => match answer.status.as_u16() {
                 200 | 301..=303 => SignOut::Done,
                 status @ 500..=599 => SignOut::Unavailable(status),
@@ -253,7 +259,7 @@ impl Person {
     }
 
     /// Sends `call` with the cookies of this browser, and keeps those that come back.
-    pub(crate) async fn call(&mut self, mut call: Call) -> Result<Answer, CallError> {
+    pub(crate) async fn call(&mut self, mut call: HttpRequest) -> Result<Answer, CallError> {
         let url: Uri = call
             .url
             .parse()
@@ -320,7 +326,7 @@ pub async fn validate_by(
     [base, service, ticket]: [&str; 3],
 ) -> Validation {
     let endpoint = format!("{base}/{endpoint}");
-    let call = Call::get(cas::validate_at(&endpoint, service, ticket));
+    let call = HttpRequest::get(cas::validate_at(&endpoint, service, ticket));
     noted(lab, [base, service, ticket], lab.client.call(call)).await
 }
 
@@ -331,7 +337,7 @@ pub async fn validate_on(
     [base, service, ticket]: [&str; 3],
     extra: Option<(HeaderName, HeaderValue)>,
 ) -> Validation {
-    let mut call = Call::get(cas::validate_url(base, service, ticket));
+    let mut call = HttpRequest::get(cas::validate_url(base, service, ticket));
     call.headers.extend(extra);
     noted(lab, [base, service, ticket], lab.client.send(lease, call)).await
 }

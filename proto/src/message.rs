@@ -11,7 +11,7 @@ use crate::delta::{Entry, ServiceKey, ServiceUse};
 use crate::failures::{self, Counter};
 use crate::ids::{Ballot, ClaimId, Member, WallMs};
 use crate::limits;
-use crate::rounds::{Asked, Digested, Position};
+use crate::rounds::{Digested, DigestsWanted, Position};
 use crate::ticket::{TicketKey, TicketKind};
 
 /// The phase of a node's life.
@@ -270,7 +270,7 @@ pub enum PeerMessage {
         /// Connects the answer with the question.
         rpc: u64,
         /// Which digests are wanted.
-        asked: Asked,
+        asked: DigestsWanted,
     },
     /// Answer to `RoundRequest`.
     RoundReply {

@@ -56,7 +56,7 @@ pub struct BucketFrom {
 
 /// Which digests are wanted.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub enum Asked {
+pub enum DigestsWanted {
     /// Those of all 256 shards, counted from this bucket on.
     Shards(u32),
     /// Those of the buckets of these shards.
@@ -104,7 +104,7 @@ pub enum Digested {
     States(Vec<u128>),
 }
 
-impl Asked {
+impl DigestsWanted {
     pub(crate) fn check(&self) -> bool {
         match self {
             Self::Shards(_) => true,

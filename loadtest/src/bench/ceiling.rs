@@ -16,10 +16,10 @@ use clap::{Args, value_parser};
 use super::constant::Answers;
 use super::load::target::{Target, Way};
 use super::load::{Effort, Measured, Operation, Plan};
-use super::saturate::{Step, kept, round, step, table};
+use super::saturate::{Step, report_overload, round, step, table};
 use super::stand_in::StandIns;
 use super::usage::{self, Group};
-use super::{Bed, Wanted, share, want};
+use super::{Bed, Goal, share, want};
 use crate::clock;
 use crate::progress::Progress;
 use crate::run::{Kind, Run};
@@ -146,7 +146,7 @@ async fn through_nginx(
     let ceiling = both.constant.rate() * 2.0;
     run.figure("ceiling_requests", round(ceiling, 1), "1/s");
     share(run, "issue_validate_of_ceiling", requests, ceiling, SHARE);
-    let least = Wanted::AtLeast(REQUESTS);
+    let least = Goal::AtLeast(REQUESTS);
     want(run, "issue_validate_requests", requests, least);
     judged(run, &both, half.as_ref().map(|half| &half.measured));
     run.latency("pair, at most", &both.cluster.whole);
@@ -163,11 +163,11 @@ fn at_half_load(run: &mut Run, half: &Step) {
     if p99.is_finite() {
         run.figure("validate_p99_at_half_load", p99, "ms");
     }
-    let most = Wanted::AtMost(P99_MS);
+    let most = Goal::AtMost(P99_MS);
     want(run, "validate_p99_at_half_load", p99, most);
     let asked = half.measured.asked.percentile_ms(99.0);
     run.figure("validate_p99_from_its_ticket_at_half_load", asked, "ms");
-    kept(run, half);
+    report_overload(run, half);
     run.latency("issue, half load", &half.measured.issue);
     run.latency("validate, half load", &half.measured.validate);
     run.latency("validate from its ticket, half load", &half.measured.asked);

@@ -17,7 +17,7 @@ use tokio::process::Command;
 use super::demo::Demo;
 use super::folder::Own;
 use super::saturate::round;
-use super::{Wanted, compare, ended, want};
+use super::{Goal, compare, ended, want};
 use crate::clock;
 use crate::environment::Environment;
 use crate::faults::visits::Visits;
@@ -183,7 +183,7 @@ fn describe(run: &mut Run, kinds: &Kinds) {
     run.figure("sign_in_with_password", round(password, 1), "ms");
     let name = "sign_in_with_code";
     compare(run, (name, "ms"), code, code / password);
-    want(run, name, code / password, Wanted::AtMost(LONGER));
+    want(run, name, code / password, Goal::AtMost(LONGER));
     run.latency("sign-in, password alone", &kinds.password.sign_in);
     run.latency("sign-in, password and code", &kinds.code.sign_in);
 }

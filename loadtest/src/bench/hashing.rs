@@ -15,9 +15,9 @@ use clap::{Args, value_parser};
 
 use super::load::target::{Target, Way};
 use super::load::{Operation, Plan};
-use super::saturate::{Step, kept, round, step, table};
+use super::saturate::{Step, report_overload, round, step, table};
 use super::usage::Group;
-use super::{Bed, Wanted, compare, ended, share, want};
+use super::{Bed, Goal, compare, ended, share, want};
 use crate::clock;
 use crate::judge::Tally;
 use crate::progress::Progress;
@@ -157,7 +157,7 @@ fn describe(run: &mut Run, parts: &Parts) {
     run.figure("validate_p99_alone", own, "ms");
     let name = "validate_p99_with_logins";
     compare(run, (name, "ms"), with, with / own);
-    want(run, name, with / own, Wanted::AtMost(SLOWER));
+    want(run, name, with / own, Goal::AtMost(SLOWER));
     let mut tally = Tally::default();
     for part in parts.logins.iter().chain(&parts.pairs) {
         tally.merge(part.measured.tally.clone());
@@ -172,7 +172,7 @@ fn describe(run: &mut Run, parts: &Parts) {
         run.latency(&format!("validate{beside}"), &step.measured.validate);
         let name = format!("validate from its ticket{beside}");
         run.latency(&name, &step.measured.asked);
-        kept(run, step);
+        report_overload(run, step);
     }
     let logins = "Logins: alone, with validations";
     run.tables

@@ -121,7 +121,7 @@ impl<D: Details> Outcome<D> {
 
 /// The value that a figure should reach.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Wanted {
+pub(crate) enum Goal {
     AtLeast(f64),
     AtMost(f64),
 }
@@ -138,16 +138,16 @@ pub(crate) fn compare(run: &mut Run, (name, unit): (&str, &str), value: f64, rat
 /// A rate with its share of a bare server's rate, which should be at least `wanted`.
 pub(crate) fn share(run: &mut Run, name: &str, rate: f64, bare: f64, wanted: f64) {
     compare(run, (name, "1/s"), rate, rate / bare);
-    want(run, name, rate / bare, Wanted::AtLeast(wanted));
+    want(run, name, rate / bare, Goal::AtLeast(wanted));
 }
 
 /// Reports a figure that does not reach its value. The run does not fail, because the figure
 /// depends on the machine. A figure that could not be measured fails a run that was not
 /// interrupted.
-pub(crate) fn want(run: &mut Run, name: &str, value: f64, wanted: Wanted) {
+pub(crate) fn want(run: &mut Run, name: &str, value: f64, wanted: Goal) {
     let short = match wanted {
-        Wanted::AtLeast(least) if value < least => format!("at least {least}"),
-        Wanted::AtMost(most) if value > most => format!("at most {most}"),
+        Goal::AtLeast(least) if value < least => format!("at least {least}"),
+        Goal::AtMost(most) if value > most => format!("at most {most}"),
         _ if value.is_finite() => return,
         _ => {
             let what = format!("{name} could not be measured");
@@ -165,7 +165,7 @@ pub(crate) fn want(run: &mut Run, name: &str, value: f64, wanted: Wanted) {
 mod tests {
     use super::*;
 
-    fn wanted(value: f64, wanted: Wanted) -> Run {
+    fn wanted(value: f64, wanted: Goal) -> Run {
         let mut run = Run::new(Kind::Bench, "a", Environment::default());
         compare(&mut run, ("p99", "ms"), value, value);
         want(&mut run, "p99", value, wanted);
@@ -174,12 +174,12 @@ mod tests {
 
     #[test]
     fn what_could_not_be_measured_is_not_fast() {
-        let nothing = wanted(f64::NAN, Wanted::AtMost(10.0));
+        let nothing = wanted(f64::NAN, Goal::AtMost(10.0));
         assert_eq!(nothing.verdict.failures, ["p99 could not be measured"]);
         assert!(nothing.figures.is_empty());
-        let slow = wanted(11.0, Wanted::AtMost(10.0));
+        let slow = wanted(11.0, Goal::AtMost(10.0));
         assert!(slow.notes.len() == 1 && slow.verdict.failures.is_empty());
-        let fast = wanted(9.0, Wanted::AtMost(10.0));
+        let fast = wanted(9.0, Goal::AtMost(10.0));
         assert!(fast.notes.is_empty() && fast.figures.len() == 1);
     }
 

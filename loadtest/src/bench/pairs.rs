@@ -89,7 +89,7 @@ pub struct Details {
 
 /// The shared state of all workers.
 #[derive(Clone, Default)]
-struct Known {
+struct SharedByWorkers {
     issued: Issued,
     released: Arc<Released>,
 }
@@ -113,7 +113,7 @@ pub async fn run(
     let people = lab.sign_in_many(plan.concurrency.max(1)).await?;
     let progress = Arc::new(Progress::new("pairs", plan.count));
     let schedule = Arc::new(Schedule::new(plan.count, plan.rate).until(&lab.stop));
-    let known = Known::default();
+    let known = SharedByWorkers::default();
     let started = clock::monotonic();
     let mut workers = tokio::task::JoinSet::new();
     for mut person in people {
@@ -172,7 +172,7 @@ impl Worker {
         person: &mut Person,
         index: u64,
         due: Instant,
-        known: &Known,
+        known: &SharedByWorkers,
     ) {
         let [issue_at, validate_at, replay_at] = bases(lab, plan.route(), index);
         let service = lab.service(index);

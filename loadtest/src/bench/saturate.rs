@@ -159,7 +159,7 @@ pub async fn run(bed: &Bed, settings: &Settings, effort: Effort) -> anyhow::Resu
 
 /// Reports a load that did not keep its rate: its latencies are then those of an overloaded server
 /// or generator.
-pub(super) fn kept(run: &mut Run, step: &Step) {
+pub(super) fn report_overload(run: &mut Run, step: &Step) {
     let Some(offered) = step.offered else {
         return;
     };
@@ -229,7 +229,7 @@ fn describe(run: &mut Run, settings: &Settings, steps: &[Step]) {
         run.failed("nothing was measured: no operation was due and answered within the time");
     }
     if settings.rate.is_some() {
-        kept(run, first);
+        report_overload(run, first);
     } else if settings.operation.is_prepared() {
         run.note(
             "This operation has no steps at rising rates, because making its tickets or sessions would be part of \

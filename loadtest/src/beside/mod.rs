@@ -11,8 +11,8 @@ use serde::Serialize;
 
 use crate::lab::{Lab, Unhealthy};
 use crate::swarm::accounts::Account;
-pub use visit::{End, Visit};
-use visit::{Visitor, sign_in};
+pub use visit::{End, TimedVisit};
+use visit::{SignedInPerson, sign_in};
 
 /// Attributes about the sign-in and not about the person: they differ each time.
 const OF_THE_SIGN_IN: [&str; 13] = [
@@ -50,9 +50,9 @@ pub struct Pair {
     /// URL of the application.
     pub service: String,
     /// The result at the old server.
-    pub old: Visit,
+    pub old: TimedVisit,
     /// The result at the new server.
-    pub new: Visit,
+    pub new: TimedVisit,
     /// Empty when both servers behave in the same way.
     pub differences: Vec<Difference>,
 }
@@ -76,7 +76,7 @@ pub async fn compare(
     Ok(pairs)
 }
 
-async fn pair(old: &mut Visitor<'_>, new: &mut Visitor<'_>, service: &str) -> Pair {
+async fn pair(old: &mut SignedInPerson<'_>, new: &mut SignedInPerson<'_>, service: &str) -> Pair {
     let (old, new) = (old.visit(service).await, new.visit(service).await);
     Pair {
         user: old.by.clone(),
@@ -88,7 +88,7 @@ async fn pair(old: &mut Visitor<'_>, new: &mut Visitor<'_>, service: &str) -> Pa
 }
 
 /// The differences that an application or a person would notice.
-fn differences(old: &Visit, new: &Visit) -> Vec<Difference> {
+fn differences(old: &TimedVisit, new: &TimedVisit) -> Vec<Difference> {
     let mut found = Vec::new();
     let mut note = |about: &str, old: String, new: String| {
         if old != new {
@@ -125,7 +125,7 @@ fn differences(old: &Visit, new: &Visit) -> Vec<Difference> {
         (End::Refused { .. }, End::Refused { .. }) => {}
         (old, new) => note("who gets in", old.to_string(), new.to_string()),
     }
-    let asked = |visit: &Visit| {
+    let asked = |visit: &TimedVisit| {
         if visit.asked {
             "asked for"
         } else {
@@ -148,7 +148,7 @@ fn values(attributes: &BTreeMap<String, Vec<String>>, name: &str) -> String {
 mod tests {
     use super::*;
 
-    fn known(user: &str, attributes: &[(&str, &str)]) -> Visit {
+    fn known(user: &str, attributes: &[(&str, &str)]) -> TimedVisit {
         let mut map: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (name, value) in attributes {
             map.entry((*name).to_owned())
@@ -161,15 +161,15 @@ mod tests {
         })
     }
 
-    fn visit(end: End) -> Visit {
-        Visit {
+    fn visit(end: End) -> TimedVisit {
+        TimedVisit {
             by: "ada".to_owned(),
             asked: false,
             end,
         }
     }
 
-    fn about(old: &Visit, new: &Visit) -> Vec<String> {
+    fn about(old: &TimedVisit, new: &TimedVisit) -> Vec<String> {
         differences(old, new).into_iter().map(|d| d.about).collect()
     }
 
@@ -200,7 +200,7 @@ mod tests {
         };
         assert!(about(&refused("status 403"), &refused("status 401")).is_empty());
         assert_eq!(about(&refused("status 403"), &old), ["who gets in"]);
-        let asked = Visit {
+        let asked = TimedVisit {
             asked: true,
             ..old.clone()
         };

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::cas::form;
 use crate::cas::validation::{self, Validation};
 use crate::cas::{login_url, validate_at};
-use crate::http::{Answer, Call, CallError, Origin};
+use crate::http::{Answer, CallError, HttpRequest, Origin};
 use crate::lab::{Lab, Unhealthy};
 use crate::person::Person;
 use crate::swarm::accounts::Account;
@@ -61,7 +61,7 @@ impl fmt::Display for End {
 
 /// One visit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Visit {
+pub struct TimedVisit {
     /// Name of the person.
     #[serde(skip)]
     pub by: String,
@@ -80,7 +80,7 @@ enum Landing {
 }
 
 /// A person who is signed in at a server.
-pub(super) struct Visitor<'a> {
+pub(super) struct SignedInPerson<'a> {
     lab: &'a Lab,
     account: &'a Account,
     browser: Person,
@@ -93,8 +93,8 @@ pub(super) struct Visitor<'a> {
 pub(super) async fn sign_in<'a>(
     lab: &'a Lab,
     account: &'a Account,
-) -> Result<Visitor<'a>, Unhealthy> {
-    let mut visitor = Visitor {
+) -> Result<SignedInPerson<'a>, Unhealthy> {
+    let mut visitor = SignedInPerson {
         lab,
         account,
         browser: Person::new(lab),
@@ -119,15 +119,15 @@ pub(super) async fn sign_in<'a>(
     }
 }
 
-impl Visitor<'_> {
+impl SignedInPerson<'_> {
     /// Visits `service`, which learns who the person is.
-    pub(super) async fn visit(&mut self, service: &str) -> Visit {
+    pub(super) async fn visit(&mut self, service: &str) -> TimedVisit {
         let (asked, landing) = self.land(login_url(&self.lab.cluster.front, service)).await;
         let end = match landing {
             Landing::Ticket(ticket) => self.validate(service, &ticket).await,
             Landing::Other(end) => end,
         };
-        Visit {
+        TimedVisit {
             by: self.account.user.clone(),
             asked,
             end,
@@ -137,7 +137,7 @@ impl Visitor<'_> {
     /// Continues as a browser does while the server redirects to itself; enters the password once.
     async fn land(&mut self, mut url: String) -> (bool, Landing) {
         let mut asked = false;
-        let mut call = Call::get(&url);
+        let mut call = HttpRequest::get(&url);
         for _ in 0..STEPS_MAX {
             let next = match self.browser.call(call).await {
                 Ok(answer) => self.next(&url, &answer, asked),
@@ -155,7 +155,7 @@ impl Visitor<'_> {
     }
 
     /// The browser's next request after `answer`, or where it has arrived.
-    fn next(&self, url: &str, answer: &Answer, asked: bool) -> Result<Call, Landing> {
+    fn next(&self, url: &str, answer: &Answer, asked: bool) -> Result<HttpRequest, Landing> {
         let other = |end| Err(Landing::Other(end));
         let status = answer.status.as_u16();
         match status {
@@ -186,17 +186,17 @@ impl Visitor<'_> {
         let mut fields = form.hidden;
         fields.push((form.username_field, self.account.user.clone()));
         fields.push((form.password_field, self.account.password(false)));
-        Ok(Call::post_form(to, &fields))
+        Ok(HttpRequest::post_form(to, &fields))
     }
 
-    fn follow(&self, url: &str, answer: &Answer) -> Result<Call, Landing> {
+    fn follow(&self, url: &str, answer: &Answer) -> Result<HttpRequest, Landing> {
         let location = answer.location().unwrap_or_default();
         if let Some(ticket) = ticket_in(location) {
             return Err(Landing::Ticket(ticket.to_owned()));
         }
         let to = form::resolve(url, location);
         match (Origin::of(&to), Origin::of(&self.lab.cluster.front)) {
-            (Ok(to_origin), Ok(own)) if to_origin == own => Ok(Call::get(to)),
+            (Ok(to_origin), Ok(own)) if to_origin == own => Ok(HttpRequest::get(to)),
             (Ok(to_origin), _) => Err(Landing::Other(End::Elsewhere {
                 host: to_origin.authority(),
             })),
@@ -206,7 +206,8 @@ impl Visitor<'_> {
 
     async fn validate(&self, service: &str, ticket: &str) -> End {
         let front = &self.lab.cluster.front;
-        let at = |path: &str| Call::get(validate_at(&format!("{front}/{path}"), service, ticket));
+        let at =
+            |path: &str| HttpRequest::get(validate_at(&format!("{front}/{path}"), service, ticket));
         let mut answer = self.lab.client.call(at("p3/serviceValidate")).await;
         // Servers before CAS 4 have only the older element.
         if answer.as_ref().is_ok_and(|answer| answer.status == 404) {

@@ -11,7 +11,7 @@ use super::read::{BadHistory, Lines};
 use super::single_use::SingleUse;
 use super::windows::Windows;
 use super::{Limits, SESSION_LIFE, TICKET_LIFE, micros};
-use crate::history::{Call, Header, Line, Op, Out};
+use crate::history::{Header, Line, Op, Out, RecordedCall};
 
 /// A text that occurs often, replaced by a number.
 pub(super) type Id = u32;
@@ -135,7 +135,7 @@ impl Facts {
         self.session_life = life(header.session_life_ms, limits.session_life, SESSION_LIFE);
     }
 
-    fn call(&mut self, number: u64, call: &Call) -> Result<(), String> {
+    fn call(&mut self, number: u64, call: &RecordedCall) -> Result<(), String> {
         match (&call.op, &call.out, call.ended) {
             (Op::Login { user }, Out::Ok(name), Some(ended)) => {
                 let user = self.texts.put(user).0;

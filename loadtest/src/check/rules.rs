@@ -9,7 +9,7 @@ use std::path::Path;
 use super::facts::{Facts, Id};
 use super::verdict::{Bounded, Fault, Rule, Verdict};
 use super::{Limits, micros};
-use crate::history::{Call, FRONT, Line, Op, Out};
+use crate::history::{FRONT, Line, Op, Out, RecordedCall};
 
 /// Name of the time without faults.
 const CALM: &str = "no fault";
@@ -94,7 +94,7 @@ impl Rules {
         Ok(())
     }
 
-    fn one_at_a_time(&mut self, call: &Call) -> Result<(), String> {
+    fn one_at_a_time(&mut self, call: &RecordedCall) -> Result<(), String> {
         let last = self.processes.entry(call.process).or_insert(Some(0));
         match *last {
             None => Err(format!(
@@ -112,7 +112,7 @@ impl Rules {
         }
     }
 
-    fn issue(&mut self, number: u64, call: &Call, name: &str) {
+    fn issue(&mut self, number: u64, call: &RecordedCall, name: &str) {
         let Some(id) = self.facts.session_ids.get(name) else {
             return;
         };
@@ -194,7 +194,7 @@ impl Rules {
         }
     }
 
-    fn validate(&mut self, number: u64, call: &Call, name: &str, service: &str) {
+    fn validate(&mut self, number: u64, call: &RecordedCall, name: &str, service: &str) {
         let label = self.facts.windows.at(call.began, self.bounds.healed);
         let label = label.unwrap_or(CALM).to_owned();
         let Some(id) = self.facts.ticket_ids.get(name) else {
@@ -245,7 +245,7 @@ impl Rules {
         }
     }
 
-    fn success(&mut self, number: u64, call: &Call, id: Id, user: &str, ended: u64) {
+    fn success(&mut self, number: u64, call: &RecordedCall, id: Id, user: &str, ended: u64) {
         let ticket = &self.facts.tickets[id as usize];
         if ticket.began > ended {
             let says = || format!("line {number}: validated before it was given out");

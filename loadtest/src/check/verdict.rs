@@ -10,7 +10,7 @@ use std::path::Path;
 use serde::Serialize;
 
 use super::Limits;
-use crate::history::{Call, Out};
+use crate::history::{Out, RecordedCall};
 
 /// The rules that must hold without exception.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -144,7 +144,7 @@ impl Verdict {
         self.calls.values().sum()
     }
 
-    pub(super) fn count(&mut self, call: &Call) {
+    pub(super) fn count(&mut self, call: &RecordedCall) {
         *self.calls.entry(call.op.name()).or_default() += 1;
         self.unknown += u64::from(call.out == Out::Unknown);
     }

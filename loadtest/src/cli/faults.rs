@@ -120,7 +120,7 @@ pub(super) async fn run(command: Faults) -> anyhow::Result<bool> {
         }
         Faults::Refill { within, times, .. } => {
             let within = Duration::from_secs_f64(positive("within", *within)?);
-            let wanted = faults::refill::Wanted {
+            let wanted = faults::refill::FillLimits {
                 within,
                 times: *times,
             };

@@ -20,7 +20,7 @@ use crate::clock;
 use crate::cluster::Node;
 use crate::environment::Environment;
 use crate::history::Phase;
-use crate::http::Call;
+use crate::http::HttpRequest;
 use crate::lab::Lab;
 use crate::progress::say;
 
@@ -35,7 +35,7 @@ const TELLS_AFTER: Duration = Duration::from_secs(1);
 
 /// The requirements for every fill.
 #[derive(Debug, Clone, Copy)]
-pub struct Wanted {
+pub struct FillLimits {
     /// Longest time from the start of the process until it is ready.
     pub within: Duration,
     /// Fills from all other nodes.
@@ -58,7 +58,7 @@ struct Filled {
 
 struct Run<'a> {
     ground: Ground<'a>,
-    wanted: Wanted,
+    wanted: FillLimits,
 }
 
 /// Runs the plan.
@@ -68,7 +68,7 @@ struct Run<'a> {
 pub async fn run(
     lab: &Lab,
     plan: &Plan,
-    wanted: Wanted,
+    wanted: FillLimits,
     environment: Environment,
 ) -> anyhow::Result<Report> {
     let few = "this test needs at least three nodes (castor demo)";
@@ -237,7 +237,7 @@ impl Run<'_> {
 }
 
 async fn status(lab: &Lab, node: &Node) -> Option<Value> {
-    let call = Call::get(format!("{}/status", node.ops_url));
+    let call = HttpRequest::get(format!("{}/status", node.ops_url));
     let answer = lab.client.call(call).await.ok()?;
     serde_json::from_slice(&answer.body).ok()
 }

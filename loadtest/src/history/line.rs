@@ -14,7 +14,7 @@ pub enum Line {
     /// The first line.
     Header(Header),
     /// A call that ended, or was given up.
-    Call(Call),
+    Call(RecordedCall),
     /// The beginning or end of a fault.
     Nemesis {
         /// The fault; beginning and end have the same name.
@@ -44,7 +44,7 @@ pub struct Header {
 
 /// One call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Call {
+pub struct RecordedCall {
     /// The caller: each makes one call at a time, and none after an unknown outcome.
     pub process: u64,
     /// Door it went to: a node's name, or `front`.
@@ -201,7 +201,7 @@ impl Line {
             (Some(other), None, None, None) => {
                 return Err(format!("format {other}, this program reads {FORMAT}"));
             }
-            (None, Some(_), None, None) => Self::Call(Call::read(raw)?),
+            (None, Some(_), None, None) => Self::Call(RecordedCall::read(raw)?),
             (None, None, Some(_), None) => Self::Nemesis {
                 name: raw.nemesis.unwrap_or_default(),
                 phase: raw
@@ -221,7 +221,7 @@ impl Line {
     }
 }
 
-impl Call {
+impl RecordedCall {
     fn fill(&self, raw: &mut Raw) {
         let mut input = Input::default();
         raw.f = Some(self.op.name().to_owned());
@@ -342,7 +342,7 @@ mod tests {
 
     fn call(op: Op, out: Out) -> Line {
         let ended = (out != Out::Unknown).then_some(9);
-        Line::Call(Call {
+        Line::Call(RecordedCall {
             process: 3,
             at: "node1".into(),
             op,

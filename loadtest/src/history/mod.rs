@@ -12,5 +12,5 @@ pub mod line;
 mod names;
 pub mod recorder;
 
-pub use line::{Call, Header, Line, Op, Out, Phase};
+pub use line::{Header, Line, Op, Out, Phase, RecordedCall};
 pub use recorder::{FRONT, History, Pending, Recorder, Written};

@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use anyhow::Context;
 
-use super::line::{Call, Header, Line, Op, Out, Phase};
+use super::line::{Header, Line, Op, Out, Phase, RecordedCall};
 use super::names::Names;
 use crate::cas::validation::Attributes;
 use crate::clock;
@@ -188,7 +188,7 @@ impl History {
         };
         // What is no node is a front door, of which a cluster may have several.
         let front = || FRONT.to_owned();
-        let call = Call {
+        let call = RecordedCall {
             process: inner.process(),
             at: inner.doors.get(base).cloned().unwrap_or_else(front),
             op: op(),
@@ -240,7 +240,7 @@ impl Inner {
 
 /// A call that has not ended; if it is dropped, its outcome is unknown.
 #[must_use]
-pub struct Pending(Option<(History, Call)>);
+pub struct Pending(Option<(History, RecordedCall)>);
 
 impl Pending {
     /// The call ended.

@@ -51,7 +51,7 @@ pub enum CallError {
 
 /// One request to send.
 #[derive(Debug, Clone)]
-pub struct Call {
+pub struct HttpRequest {
     /// Method.
     pub method: Method,
     /// Absolute URL.
@@ -62,7 +62,7 @@ pub struct Call {
     pub body: Bytes,
 }
 
-impl Call {
+impl HttpRequest {
     /// A GET of `url`.
     pub fn get(url: impl Into<String>) -> Self {
         Self {
@@ -181,7 +181,7 @@ impl Client {
 
     /// The page at `url`, if it arrives in time with status 200.
     pub async fn page(&self, url: &str) -> Option<Answer> {
-        let answer = self.call(Call::get(url)).await.ok()?;
+        let answer = self.call(HttpRequest::get(url)).await.ok()?;
         (answer.status == StatusCode::OK).then_some(answer)
     }
 
@@ -189,7 +189,7 @@ impl Client {
     ///
     /// # Errors
     /// [`CallError`]; after `Broken` and `Timeout` the server may have done the work.
-    pub async fn call(&self, call: Call) -> Result<Answer, CallError> {
+    pub async fn call(&self, call: HttpRequest) -> Result<Answer, CallError> {
         let work = async {
             let lease = self.open(&call.url).await?;
             self.exchange(lease, call).await
@@ -209,7 +209,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::call`].
-    pub async fn send(&self, lease: Lease, call: Call) -> Result<Answer, CallError> {
+    pub async fn send(&self, lease: Lease, call: HttpRequest) -> Result<Answer, CallError> {
         self.in_time(self.exchange(lease, call)).await
     }
 
@@ -239,7 +239,7 @@ impl Client {
         })
     }
 
-    async fn exchange(&self, lease: Lease, call: Call) -> Result<Answer, CallError> {
+    async fn exchange(&self, lease: Lease, call: HttpRequest) -> Result<Answer, CallError> {
         let origin = Origin::of(&call.url)?;
         let mut request = build(&origin, call)?;
         let Lease {
@@ -282,7 +282,7 @@ impl Client {
     }
 }
 
-fn build(origin: &Origin, call: Call) -> Result<Request<Full<Bytes>>, CallError> {
+fn build(origin: &Origin, call: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
     let url: Uri = call
         .url
         .parse()
@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn form_fields_are_encoded() {
-        let call = Call::post_form("http://h/", &[("a b".into(), "x&y=ü".into())]);
+        let call = HttpRequest::post_form("http://h/", &[("a b".into(), "x&y=ü".into())]);
         assert_eq!(call.body, "a%20b=x%26y%3D%C3%BC");
     }
 }

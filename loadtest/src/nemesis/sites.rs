@@ -23,7 +23,7 @@ use crate::site::Site;
 
 /// One of the two sites.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct SiteNetwork {
     zone: &'static str,
     pub(super) nodes: Vec<usize>,
     /// Port of its proxy's host.
@@ -40,15 +40,15 @@ pub struct Line {
 }
 
 /// The site with the active proxy, and the other one; of five nodes, two are at the first.
-pub(super) fn places(nodes: usize) -> [Place; 2] {
+pub(super) fn places(nodes: usize) -> [SiteNetwork; 2] {
     let near = nodes / 2;
     [
-        Place {
+        SiteNetwork {
             zone: "north",
             nodes: (0..near).collect(),
             front: Site::FRONT,
         },
-        Place {
+        SiteNetwork {
             zone: "south",
             nodes: (near..nodes).collect(),
             front: Site::port(nodes),
@@ -56,7 +56,7 @@ pub(super) fn places(nodes: usize) -> [Place; 2] {
     ]
 }
 
-impl Place {
+impl SiteNetwork {
     fn ports(&self) -> Vec<usize> {
         let mut ports = Site::ports(&self.nodes);
         ports.push(self.front);
@@ -74,7 +74,7 @@ impl Nemesis {
     }
 
     /// The site that is lost.
-    fn lost(self, nodes: usize) -> Option<Place> {
+    fn lost(self, nodes: usize) -> Option<SiteNetwork> {
         let [active, passive] = places(nodes);
         match self {
             Self::LoseActive => Some(active),

@@ -19,7 +19,7 @@ use super::processes::{Process, Program};
 use super::switch::Switch;
 use crate::clock;
 use crate::cluster::{Cluster, Node};
-use crate::http::{Call, Client};
+use crate::http::{Client, HttpRequest};
 use crate::progress::say;
 use crate::rng::Rng;
 
@@ -217,7 +217,7 @@ impl<'a> Site<'a> {
     pub async fn takes_connections(&self, index: usize) -> anyhow::Result<bool> {
         let client = Client::new(None, Duration::from_secs(1))?;
         let url = format!("{}/ready", ops_url(index));
-        Ok(client.call(Call::get(url)).await.is_ok())
+        Ok(client.call(HttpRequest::get(url)).await.is_ok())
     }
 
     /// The status of the cluster according to node `index`.
@@ -227,7 +227,7 @@ impl<'a> Site<'a> {
     pub async fn status(&self, index: usize) -> anyhow::Result<serde_json::Value> {
         let answer = self
             .client
-            .call(Call::get(format!("{}/status", ops_url(index))))
+            .call(HttpRequest::get(format!("{}/status", ops_url(index))))
             .await?;
         Ok(serde_json::from_slice(&answer.body)?)
     }

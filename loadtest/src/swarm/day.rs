@@ -119,7 +119,7 @@ pub struct Ticket {
 
 /// One visit of a person or a program.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Visit {
+pub struct PlannedVisit {
     /// Seconds since midnight.
     pub at: f64,
     /// The account.
@@ -212,7 +212,7 @@ impl Day {
     }
 
     /// The visits, in the order in which they begin.
-    pub fn plan(&self, seed: u64) -> impl Iterator<Item = Visit> + '_ {
+    pub fn plan(&self, seed: u64) -> impl Iterator<Item = PlannedVisit> + '_ {
         let mut rng = Rng::new(seed);
         let all = self.visits();
         (0..all).map(move |number| {
@@ -220,7 +220,7 @@ impl Day {
             let at = self.time((as_f64(number) + rng.unit()) / as_f64(all));
             let account = rng.below(usize::from(self.accounts));
             let kind = self.kind(number, at, &mut rng);
-            Visit { at, account, kind }
+            PlannedVisit { at, account, kind }
         })
     }
 

@@ -14,7 +14,7 @@ use super::addresses::Addresses;
 use super::gauge::Gauges;
 use crate::cas::validation::Validation;
 use crate::cli::time::seconds;
-use crate::http::Call;
+use crate::http::HttpRequest;
 use crate::lab::Lab;
 use crate::person::{self, SignIn};
 use crate::server::{Named, Whom};
@@ -171,7 +171,7 @@ impl Application {
     pub async fn check(&self, base: &str, user: &str, password: &str) -> SignIn {
         let fields = [("username", user), ("password", password)];
         let fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let call = Call::post_form(format!("{base}/v1/users"), &fields);
+        let call = HttpRequest::post_form(format!("{base}/v1/users"), &fields);
         match self.lab.client.call(call).await {
             Ok(answer) => match answer.status.as_u16() {
                 200 => SignIn::Done,

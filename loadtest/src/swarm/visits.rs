@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::day::{Day, Fate, Kind, Ticket, Visit};
+use super::day::{Day, Fate, Kind, PlannedVisit, Ticket};
 use super::steps::{self, Life};
 use super::world::World;
 
@@ -28,7 +28,7 @@ pub(super) async fn all(world: Arc<World>, day: Day) {
     while visits.join_next().await.is_some() {}
 }
 
-async fn one(world: Arc<World>, visit: Visit, index: u32) {
+async fn one(world: Arc<World>, visit: PlannedVisit, index: u32) {
     match visit.kind {
         Kind::Wrong => {
             steps::sign_in(&world, index, visit.at, visit.account, true).await;

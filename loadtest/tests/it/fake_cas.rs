@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use axum::extract::{Form, State};
 use axum::response::{IntoResponse, Response};
-use castor_loadtest::http::{Call, Client};
+use castor_loadtest::http::{Client, HttpRequest};
 use http::{HeaderMap, Method, StatusCode, Uri, header};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -225,7 +225,7 @@ impl FakeCas {
 
     async fn ready(&self) -> Response {
         for url in &self.settings.ready_needs {
-            if self.client.call(Call::get(url)).await.is_err() {
+            if self.client.call(HttpRequest::get(url)).await.is_err() {
                 return page(StatusCode::SERVICE_UNAVAILABLE, "peer gone");
             }
         }

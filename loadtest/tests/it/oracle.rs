@@ -41,7 +41,7 @@ impl SequentialSpec for Cell {
 }
 
 /// One call: its beginning, and its end with the answer if there was one.
-struct Call {
+struct TimedCall {
     began: u64,
     ended: Option<(u64, bool)>,
 }
@@ -64,11 +64,11 @@ fn pairings(moments: &[u64]) -> Vec<Vec<(u64, u64)>> {
 }
 
 /// The calls with one combination of answers: a base-3 number with one digit for each call.
-fn answered(pairs: &[(u64, u64)], mut answers: u32) -> Vec<Call> {
+fn answered(pairs: &[(u64, u64)], mut answers: u32) -> Vec<TimedCall> {
     let call = |(began, end): &(u64, u64)| {
         let answer = answers % 3;
         answers /= 3;
-        Call {
+        TimedCall {
             began: *began,
             ended: (answer > 0).then_some((*end, answer == 1)),
         }
@@ -76,7 +76,7 @@ fn answered(pairs: &[(u64, u64)], mut answers: u32) -> Vec<Call> {
     pairs.iter().map(call).collect()
 }
 
-fn tester_says(calls: &[Call]) -> bool {
+fn tester_says(calls: &[TimedCall]) -> bool {
     let mut tester = LinearizabilityTester::new(Cell { used: false });
     for moment in 0..2 * calls.len() as u64 {
         for (process, call) in calls.iter().enumerate() {
@@ -96,7 +96,7 @@ fn tester_says(calls: &[Call]) -> bool {
     tester.is_consistent()
 }
 
-fn rule_says(calls: &[Call]) -> bool {
+fn rule_says(calls: &[TimedCall]) -> bool {
     let mut rule = SingleUse::default();
     for call in calls {
         match call.ended {

@@ -29,7 +29,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 /// Why a node does not do what it was asked for.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Refused {
+pub struct ErrorAnswer {
     pub error: Option<String>,
 }
 

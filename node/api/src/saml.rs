@@ -69,7 +69,7 @@ pub struct Changed {
 /// `POST /admin/v1/saml/trial`: what an application would be told of a person.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Told {
+pub struct SamlTrial {
     /// `None` if the application is not set up.
     pub name_id: Option<NameId>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -128,7 +128,7 @@ pub struct Member {
 /// The status at the socket of the help desk, and what every status begins with.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Asked {
+pub struct BriefStatus {
     pub node: Option<String>,
     /// What the socket serves, if it is not everything.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -12,7 +12,7 @@ fn reads<T: DeserializeOwned>(text: &str) {
 
 /// Reads this text as every answer, and as the parts that lists have.
 fn read_all(text: &str) {
-    reads::<Refused>(text);
+    reads::<ErrorAnswer>(text);
     reads::<accounts::Unknown>(text);
     reads::<backup::Preview>(text);
     reads::<backup::Foreseen>(text);
@@ -54,7 +54,7 @@ fn read_all(text: &str) {
     reads::<saml::Application>(text);
     reads::<saml::Key>(text);
     reads::<saml::Changed>(text);
-    reads::<saml::Told>(text);
+    reads::<saml::SamlTrial>(text);
     reads::<saml::Imported>(text);
     reads::<sessions::Sessions>(text);
     reads::<sessions::Session>(text);
@@ -64,7 +64,7 @@ fn read_all(text: &str) {
     reads::<status::Bootstrap>(text);
     reads::<status::Point>(text);
     reads::<status::Member>(text);
-    reads::<status::Asked>(text);
+    reads::<status::BriefStatus>(text);
     reads::<throttles::Throttles>(text);
     reads::<throttles::Throttle>(text);
     reads::<throttles::Cleared>(text);

@@ -195,7 +195,7 @@ mod tests {
     const GOOD: &str =
         "[[user]]\nname = \"a\"\npassword = \"x\"\n[user.attributes]\nmail = \"a@b\"\n";
 
-    fn told(text: &str) -> (Vec<String>, Vec<(String, bool)>, Vec<String>) {
+    fn parsed(text: &str) -> (Vec<String>, Vec<(String, bool)>, Vec<String>) {
         let entries = read(text);
         let spoilt = entries.spoilt.into_iter().map(|s| (s.name, s.disables));
         (
@@ -247,7 +247,7 @@ mod tests {
             ),
         ] {
             let text = format!("{GOOD}[[user]]\n{wrong}{}", GOOD.replace("\"a\"", "\"c\""));
-            let (good, spoilt, mistakes) = told(&text);
+            let (good, spoilt, mistakes) = parsed(&text);
             assert_eq!(good, ["a", "c"], "{wrong}");
             let expected = name.map(|name| (name.to_owned(), disables));
             assert_eq!(spoilt, Vec::from_iter(expected), "{wrong}");
@@ -260,20 +260,20 @@ mod tests {
 
     #[test]
     fn tables_of_others_cost_no_user() {
-        let (good, spoilt, mistakes) = told(&format!("{GOOD}[users]\nb = 1\n"));
+        let (good, spoilt, mistakes) = parsed(&format!("{GOOD}[users]\nb = 1\n"));
         assert_eq!(
             (good.len(), spoilt.len(), mistakes.len()),
             (1, 0, 1),
             "{mistakes:?}"
         );
-        let (good, _, mistakes) = told(&format!("x = 1\n{GOOD}"));
+        let (good, _, mistakes) = parsed(&format!("x = 1\n{GOOD}"));
         assert_eq!((good.len(), mistakes.len()), (1, 1), "{mistakes:?}");
     }
 
     #[test]
     fn values_are_not_repeated() {
         let text = "[[user]]\nname = \"a\"\npassword = \"x\"\ndisabled = \"Zoe\"\n";
-        let says = told(text).2.join("");
+        let says = parsed(text).2.join("");
         assert!(says.contains("a text") && !says.contains("Zoe"), "{says}");
     }
 }

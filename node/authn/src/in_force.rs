@@ -96,7 +96,7 @@ impl<T: ?Sized> Iterator for Entries<T> {
 }
 
 /// A name of a handler or source, kept until the process ends: sessions and metrics have it longer than the handler lives.
-pub(super) fn kept(name: &str) -> &'static str {
+pub(super) fn interned(name: &str) -> &'static str {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut names = NAMES.lock().unwrap_or_else(PoisonError::into_inner);
     match names.get(name) {

@@ -110,7 +110,7 @@ pub(super) fn run(args: &AccountsArgs) -> Done {
     let AccountsCommand::Test(args) = &args.command;
     let loaded = config::load(&args.source.clone().sources())
         .map_err(|error| Failure::Usage(error.to_string()))?;
-    let config = &*known::in_force(&loaded, args.service.is_some())?;
+    let config = &*at_node::in_force(&loaded, args.service.is_some())?;
     let name = config.authn.user_name(&args.name);
     let url = args.service.as_deref().filter(|_| !args.saml);
     let url = url.map(ServiceUrl::parse).transpose();

@@ -15,8 +15,8 @@ use tokio::net::UnixStream;
 
 use super::http::send;
 use super::{Failure, say};
-use castor_api::Refused;
-use castor_api::status::Asked;
+use castor_api::ErrorAnswer;
+use castor_api::status::BriefStatus;
 use castor_config::{self as config, DEFAULT_ADMIN_SOCKET, Sources};
 
 /// Largest answer that is read: a backup of all documents fits.
@@ -143,7 +143,7 @@ impl Client {
     /// Says which node is asked.
     pub(super) fn name_node(&self) -> anyhow::Result<()> {
         let status = self.get("/admin/v1/status")?;
-        let Asked { node, .. } = read_answer(&status)?;
+        let BriefStatus { node, .. } = read_answer(&status)?;
         let node = node.as_deref().unwrap_or("a node");
         say(&format!("asking {node} at {}", self.socket.display()));
         Ok(())
@@ -195,7 +195,7 @@ impl Client {
         let (code, body) = (answered.status, answered.body);
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         if code != StatusCode::OK {
-            let refused: Refused = read_answer(&answer).unwrap_or_default();
+            let refused: ErrorAnswer = read_answer(&answer).unwrap_or_default();
             match refused.error {
                 Some(says) => bail!("{says}"),
                 None if code == StatusCode::NOT_FOUND => return Err(Older.into()),

@@ -16,7 +16,7 @@ pub(super) struct KeysArgs {
 }
 
 #[derive(Debug, Args)]
-struct Asked {
+struct NodeAndFormat {
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -28,18 +28,18 @@ struct Asked {
 enum KeysCommand {
     /// Lists the keys this node uses, by id; never the keys themselves.
     #[command(after_help = "Example:\n  castor keys list --json")]
-    List(Asked),
+    List(NodeAndFormat),
     /// Changes to a new key, on all nodes, and removes the old ones that no session needs.
     #[command(after_help = "Example:\n  castor keys rotate\n\n\
         Nobody is signed out. It does what `install` and `use` do, and can be repeated when it was cut off. All members must \
         run. Exit codes: 0 all nodes use the new key, 1 not yet, and why, 2 wrong usage.")]
-    Rotate(Asked),
+    Rotate(NodeAndFormat),
     /// Makes a new key and gives it to all nodes. Nothing is sealed with it yet.
     #[command(after_help = "Example:\n  castor keys install && castor keys use")]
-    Install(Asked),
+    Install(NodeAndFormat),
     /// Has all nodes seal with the installed key; older keys still open what they sealed.
     #[command(after_help = "Example:\n  castor keys install && castor keys use")]
-    Use(Asked),
+    Use(NodeAndFormat),
     /// Removes an old key on all nodes.
     #[command(
         after_help = "Examples:\n  castor keys remove 3f2a9c01\n  castor keys remove 3f2a9c01 --force\n\n\
@@ -54,7 +54,7 @@ enum KeysCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Prints the present keys as a file, for a node that is set up or has missed too many changes.
     #[command(
@@ -68,7 +68,7 @@ enum KeysCommand {
 }
 
 pub(super) fn run(args: &KeysArgs) -> Done {
-    let change = |asked: &Asked, path: &str, form: String, says: &str| {
+    let change = |asked: &NodeAndFormat, path: &str, form: String, says: &str| {
         let answer = Client::new(&asked.node)?.post(path, form)?;
         if asked.json {
             return print_json(&answer);
@@ -117,7 +117,7 @@ pub(super) fn run(args: &KeysArgs) -> Done {
     }
 }
 
-fn list(asked: &Asked) -> Done {
+fn list(asked: &NodeAndFormat) -> Done {
     let answer = Client::new(&asked.node)?.get("/admin/v1/keys")?;
     if asked.json {
         return print_json(&answer);

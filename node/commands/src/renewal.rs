@@ -37,7 +37,7 @@ pub(super) fn replace_authorities(dir: &Path, now_ms: u64) -> anyhow::Result<Ste
     let found = AUTHORITIES
         .into_iter()
         .filter(|name| dir.join(format!("{name}.key")).exists());
-    let all: Vec<Place> = found.map(|name| Place::new(dir, name)).collect();
+    let all: Vec<AuthorityFiles> = found.map(|name| AuthorityFiles::new(dir, name)).collect();
     if all.is_empty() {
         bail!(
             "{} has no authority: name the folder with ca.pem and ca.key",
@@ -48,7 +48,7 @@ pub(super) fn replace_authorities(dir: &Path, now_ms: u64) -> anyhow::Result<Ste
         cluster_of(&read(&dir.join("ca.pem"))?).context("ca.pem is no cluster's authority")?;
     let trusted = all
         .iter()
-        .map(Place::trusted)
+        .map(AuthorityFiles::trusted)
         .collect::<anyhow::Result<Vec<_>>>()?;
     let has_begun = trusted.iter().all(|trusted| trusted.len() > 1);
     let mut written = Vec::new();
@@ -59,7 +59,7 @@ pub(super) fn replace_authorities(dir: &Path, now_ms: u64) -> anyhow::Result<Ste
             written.push(place.write_trusted(&bundle)?);
         }
         "step 1 of 3: the hosts will trust a new authority beside the old one. Install every host, then run this again"
-    } else if all.iter().any(Place::has_next) {
+    } else if all.iter().any(AuthorityFiles::has_next) {
         for (place, trusted) in all
             .iter()
             .zip(&trusted)
@@ -142,14 +142,14 @@ pub(super) fn reissue(dir: &Path, now_ms: u64) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// The files of an authority.
-struct Place {
+struct AuthorityFiles {
     name: &'static str,
     certificate: PathBuf,
     key: PathBuf,
     next: [PathBuf; 2],
 }
 
-impl Place {
+impl AuthorityFiles {
     fn new(dir: &Path, name: &'static str) -> Self {
         let at = |end: &str| dir.join(format!("{name}{end}"));
         Self {

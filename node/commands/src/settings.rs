@@ -30,7 +30,7 @@ pub(super) struct SettingsArgs {
 }
 
 #[derive(Debug, Args)]
-struct Asked {
+struct NodeAndFormat {
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -47,7 +47,7 @@ enum SettingsCommand {
     )]
     List {
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Prints the value of one setting.
     #[command(after_help = "Example:\n  castor settings get tickets.tgt.idle")]
@@ -55,7 +55,7 @@ enum SettingsCommand {
         /// The key, as in the configuration.
         key: String,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Sets a key for the whole cluster, at once and without a restart.
     #[command(
@@ -68,7 +68,7 @@ enum SettingsCommand {
         /// The value, as on the command line of `--set`.
         value: String,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Removes a setting of the cluster: each node goes back to its own value, or to the default.
     #[command(after_help = "Example:\n  castor settings unset tickets.tgt.idle")]
@@ -76,7 +76,7 @@ enum SettingsCommand {
         /// The key, as in the configuration.
         key: String,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Shows who changed a setting, when, and its values.
     #[command(after_help = "Example:\n  castor settings history tickets.tgt.idle")]
@@ -84,7 +84,7 @@ enum SettingsCommand {
         /// The key, as in the configuration.
         key: String,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Sets a key to an earlier value again.
     #[command(
@@ -96,7 +96,7 @@ enum SettingsCommand {
         /// Number of the version, from `castor settings history`.
         version: String,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Prints all settings of the cluster as JSON, for `castor settings import`.
     #[command(after_help = "Example:\n  castor settings export > settings.json")]
@@ -110,7 +110,7 @@ enum SettingsCommand {
         /// The file.
         file: PathBuf,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
 }
 
@@ -141,7 +141,7 @@ pub(super) fn run(args: &SettingsArgs) -> Done {
     }
 }
 
-fn list(asked: &Asked) -> Done {
+fn list(asked: &NodeAndFormat) -> Done {
     let stored = documents::all(&Client::new(&asked.node)?, SETTINGS)?;
     if asked.json {
         return print_json(&stored.iter().map(|one| &one.json).collect::<Vec<_>>());
@@ -157,7 +157,7 @@ fn list(asked: &Asked) -> Done {
 }
 
 /// The node to ask about a key, unless the key is misspelt. One that a later release has set is known to the cluster.
-fn client_for(key: &str, asked: &Asked) -> Result<Client, Failure> {
+fn client_for(key: &str, asked: &NodeAndFormat) -> Result<Client, Failure> {
     let client = Client::new(&asked.node)?;
     match cluster_settings::check(key) {
         Err(unfit) if documents::latest(&client, SETTINGS, key).is_err() => {
@@ -167,7 +167,7 @@ fn client_for(key: &str, asked: &Asked) -> Result<Client, Failure> {
     }
 }
 
-fn get(key: &str, asked: &Asked) -> Done {
+fn get(key: &str, asked: &NodeAndFormat) -> Done {
     let stored = documents::all(&client_for(key, asked)?, SETTINGS)?;
     let found = stored.into_iter().find(|one| one.key == key);
     let found = found.ok_or_else(|| {
@@ -192,18 +192,18 @@ fn change(key: &str, content: Option<String>) -> Change {
     }
 }
 
-fn set(key: &str, value: &str, asked: &Asked) -> Done {
+fn set(key: &str, value: &str, asked: &NodeAndFormat) -> Done {
     let value = written(key, value).map_err(|unfit| Failure::Usage(unfit.to_string()))?;
     let change = change(key, Some(value));
     documents::change(&Client::new(&asked.node)?, SETTINGS, &[change], asked.json)
 }
 
-fn unset(key: &str, asked: &Asked) -> Done {
+fn unset(key: &str, asked: &NodeAndFormat) -> Done {
     let change = change(key, None);
     documents::change(&client_for(key, asked)?, SETTINGS, &[change], asked.json)
 }
 
-fn import(file: &Path, asked: &Asked) -> Done {
+fn import(file: &Path, asked: &NodeAndFormat) -> Done {
     let text = read_bounded(file).with_context(|| format!("cannot read {}", file.display()))?;
     let unread = |error: serde_json::Error| {
         let file = file.display();

@@ -5,7 +5,7 @@ use clap::Args;
 use super::client::{Client, NodeArgs, read_answer};
 use super::table::{self, Column, cell, harmless};
 use super::{Done, Failure, print, print_json};
-use castor_api::status::{Asked, Bootstrap, Member, Status};
+use castor_api::status::{Bootstrap, BriefStatus, Member, Status};
 
 /// Shows this node and its cluster; exits with 3 if not all members are ready.
 #[derive(Debug, Args)]
@@ -26,7 +26,7 @@ pub(super) struct StatusArgs {
 pub(super) fn run(args: &StatusArgs) -> Done {
     let answer = Client::new(&args.node)?.get("/admin/v1/status")?;
     // The socket of the help desk does not show the cluster.
-    if let Some(only) = read_answer::<Asked>(&answer)?.only {
+    if let Some(only) = read_answer::<BriefStatus>(&answer)?.only {
         return Err(anyhow::anyhow!("{}", harmless(&only)).into());
     }
     let status: Status = read_answer(&answer)?;

@@ -94,7 +94,7 @@ pub fn main(args: DemoArgs) -> Done {
 async fn run(args: DemoArgs) -> Result<(), DemoError> {
     args.check().map_err(DemoError::Usage)?;
     let mut stop = StopSignals::listen()?;
-    let mut place = Place::prepare(&args).await?;
+    let mut place = DemoFolder::prepare(&args).await?;
     let dir = place.dir.clone();
     let mut parts = Parts::default();
     // What was started is stopped in the same way, however far the start came.
@@ -123,7 +123,7 @@ async fn run(args: DemoArgs) -> Result<(), DemoError> {
 }
 
 /// A prepared folder: everything on disk, nothing started.
-struct Place {
+struct DemoFolder {
     dir: PathBuf,
     state: State,
     nodes: Vec<NodeFiles>,
@@ -136,7 +136,7 @@ struct Place {
     _lock: File,
 }
 
-impl Place {
+impl DemoFolder {
     async fn prepare(args: &DemoArgs) -> Result<Self, DemoError> {
         let nginx = if args.no_nginx {
             None
@@ -438,7 +438,7 @@ impl Parts {
 
 /// A running demo.
 struct Up<'a> {
-    place: Place,
+    place: DemoFolder,
     started: Started,
     parts: &'a mut Parts,
 }

@@ -23,7 +23,7 @@ use crate::error::{Error, remedy, says};
 use crate::filter::{Template, Values};
 use crate::message::{self, Answer, Entry, Outcome, Scope, Search};
 use crate::server::{Security, Server};
-use crate::servers::Known;
+use crate::servers::ServerState;
 
 /// Limits for what one server can make this process do.
 #[derive(Debug, Clone, Copy)]
@@ -72,7 +72,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for T {}
 /// A connection.
 pub(crate) struct Connection {
     stream: Box<dyn Stream>,
-    known: Arc<Known>,
+    known: Arc<ServerState>,
     limits: Limits,
     number: i32,
     /// Whether no operation is under way.
@@ -93,7 +93,7 @@ impl std::fmt::Debug for Connection {
 impl Connection {
     /// Connects, with the encryption that the server's address demands.
     pub(crate) async fn open(
-        known: &Arc<Known>,
+        known: &Arc<ServerState>,
         tls: &Arc<ClientConfig>,
         limits: Limits,
     ) -> Result<Self, Error> {
@@ -116,7 +116,7 @@ impl Connection {
     }
 
     async fn connect(
-        known: &Arc<Known>,
+        known: &Arc<ServerState>,
         address: SocketAddr,
         tls: &Arc<ClientConfig>,
         limits: Limits,
@@ -182,7 +182,7 @@ impl Connection {
     }
 
     /// The server that it leads to.
-    pub(crate) fn server(&self) -> &Arc<Known> {
+    pub(crate) fn server(&self) -> &Arc<ServerState> {
         &self.known
     }
 
@@ -517,7 +517,7 @@ mod tests {
             .unwrap()
             .with_root_certificates(RootCertStore::empty())
             .with_no_client_auth();
-        let (server, tls) = (Arc::new(Known::new(server)), Arc::new(tls));
+        let (server, tls) = (Arc::new(ServerState::new(server)), Arc::new(tls));
         let opened = Connection::open(&server, &tls, Limits::default()).await;
         opened.unwrap()
     }

@@ -33,7 +33,7 @@ const OF_STATE: [&str; 8] = [
 
 /// Where the entries of people are.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct SearchBase {
     /// The entries above them.
     pub bases: Vec<String>,
     /// How far below these a search goes.
@@ -44,7 +44,7 @@ pub struct Place {
     pub is_alike: fn(&str, &str) -> bool,
 }
 
-impl Place {
+impl SearchBase {
     /// Whether an entry can be the result for a name; when its names cannot be read, it can.
     fn may_be(&self, entry: &Entry, user: &str) -> bool {
         let Some(names) = self.filter.named_by() else {
@@ -71,7 +71,7 @@ pub struct Settings {
     /// The account that searches; when absent, searches are anonymous.
     pub account: Option<Account>,
     /// Where the entries of people are.
-    pub place: Place,
+    pub place: SearchBase,
     /// The name that people bind with when they are not searched for first.
     pub direct: Option<dn::Template>,
     /// Attributes to fetch.
@@ -147,7 +147,7 @@ struct Inner {
     may_search: bool,
     /// Time for all steps of one request.
     limit: Duration,
-    place: Place,
+    place: SearchBase,
     direct: Option<dn::Template>,
     attributes: Vec<String>,
     groups: Option<Groups>,
@@ -481,7 +481,7 @@ mod tests {
 
     #[test]
     fn an_entry_must_have_the_name_that_was_looked_for() {
-        let place = |filter| Place {
+        let place = |filter| SearchBase {
             bases: vec![],
             scope: Scope::Subtree,
             filter: Template::parse(filter).unwrap(),

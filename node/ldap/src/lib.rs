@@ -27,7 +27,7 @@ mod servers;
 pub mod state;
 
 pub use connection::Limits;
-pub use directory::{Directory, Lookup, Person, Place, Settings, SignIn};
+pub use directory::{Directory, Lookup, Person, SearchBase, Settings, SignIn};
 pub use error::Error;
 pub use groups::Groups;
 pub use message::{Entry, Scope};

@@ -23,7 +23,7 @@ const SURE: Duration = Duration::from_secs(1);
 
 /// A server, and when it answered.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct ServerState {
     pub(crate) server: Server,
     state: Mutex<State>,
 }
@@ -38,7 +38,7 @@ struct State {
     given_up: Option<Instant>,
 }
 
-impl Known {
+impl ServerState {
     pub(crate) fn new(server: Server) -> Self {
         Self {
             server,
@@ -98,7 +98,7 @@ impl Known {
 /// All servers of a directory.
 #[derive(Debug)]
 pub(crate) struct Servers {
-    all: Vec<Arc<Known>>,
+    all: Vec<Arc<ServerState>>,
     tls: Arc<ClientConfig>,
     limits: Limits,
 }
@@ -107,7 +107,9 @@ impl Servers {
     pub(crate) fn new(all: Vec<Server>, tls: Arc<ClientConfig>, limits: Limits) -> Self {
         let all = all.into_iter();
         Self {
-            all: all.map(|server| Arc::new(Known::new(server))).collect(),
+            all: all
+                .map(|server| Arc::new(ServerState::new(server)))
+                .collect(),
             tls,
             limits,
         }
@@ -115,7 +117,7 @@ impl Servers {
 
     /// Connects to the first server that works: in their order, but those that are away last.
     pub(crate) async fn connect(&self, account: Option<&Account>) -> Result<Connection, Error> {
-        let mut order: Vec<&Arc<Known>> = self.all.iter().collect();
+        let mut order: Vec<&Arc<ServerState>> = self.all.iter().collect();
         order.sort_by_key(|server| server.is_away());
         let share = self.limits.answer / u32::try_from(order.len()).unwrap_or(1).max(1);
         let mut failure = None;
@@ -148,7 +150,7 @@ impl Servers {
 
     async fn open(
         &self,
-        server: &Arc<Known>,
+        server: &Arc<ServerState>,
         account: Option<&Account>,
     ) -> Result<Connection, Error> {
         let mut connection = Connection::open(server, &self.tls, self.limits).await?;
@@ -160,7 +162,7 @@ impl Servers {
     }
 
     /// Whether a server is away while another one answers.
-    pub(crate) fn have_better(&self, server: &Known) -> bool {
+    pub(crate) fn have_better(&self, server: &ServerState) -> bool {
         server.is_away() && self.any_answers()
     }
 

@@ -73,7 +73,7 @@ pub(crate) struct Extracted {
 }
 
 /// What is to be kept of a text that was checked.
-pub(crate) struct Kept {
+pub(crate) struct CheckedText {
     pub(crate) packed: Packed,
     pub(crate) validity: Validity,
     /// Nothing if it is the text as it was published.
@@ -167,7 +167,7 @@ impl Copy {
     /// Packs a text that was fetched at this moment.
     pub(crate) fn pack(
         (feed, url): (String, &str),
-        kept: Kept,
+        kept: CheckedText,
         validators: Validators,
         now: Timestamp,
     ) -> (Self, Contents) {
@@ -359,14 +359,14 @@ mod tests {
         let now = Timestamp::from_second(at_s).unwrap();
         Copy::pack(
             ("feed".to_owned(), URL),
-            kept(text),
+            checked(text),
             Validators::default(),
             now,
         )
     }
 
-    fn kept(text: &[u8]) -> Kept {
-        Kept {
+    fn checked(text: &[u8]) -> CheckedText {
+        CheckedText {
             packed: Packed::new(text),
             validity: Validity::default(),
             extract: None,

@@ -51,13 +51,13 @@ impl Entity {
 pub(crate) struct Blocks {
     /// Each with its length before compression.
     compressed: Vec<(Box<[u8]>, usize)>,
-    places: Vec<Place>,
+    places: Vec<EntitySpan>,
     /// A service can be at one place here, which it shares with others. With its number.
     cache: Vec<ArcSwapOption<(usize, Arc<ServiceProvider>)>>,
 }
 
 /// Where the text of a service is, and what this text alone does not say.
-struct Place {
+struct EntitySpan {
     block: usize,
     range: Range<usize>,
     validity: Validity,
@@ -94,7 +94,7 @@ impl std::fmt::Debug for Blocks {
 pub(crate) struct Compressing {
     open: String,
     compressed: Vec<(Box<[u8]>, usize)>,
-    places: Vec<Place>,
+    places: Vec<EntitySpan>,
 }
 
 impl Compressing {
@@ -102,7 +102,7 @@ impl Compressing {
     pub(crate) fn add(&mut self, service: ServiceProvider, element: &Element) -> usize {
         let start = self.open.len();
         self.open.push_str(&canonical(element, &[], None));
-        self.places.push(Place {
+        self.places.push(EntitySpan {
             block: self.compressed.len(),
             range: start..self.open.len(),
             validity: service.validity,

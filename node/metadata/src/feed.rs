@@ -16,7 +16,7 @@ use jiff::{SignedDuration, Timestamp};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::setpriority_process;
 
-use super::copy::{Copy, Extracted, Kept, Packed, Packing, WHOLE_MAX};
+use super::copy::{CheckedText, Copy, Extracted, Packed, Packing, WHOLE_MAX};
 use super::entity::{Compressing, Entities, Entity};
 use super::state::State;
 use castor_services::Registry;
@@ -198,7 +198,7 @@ impl Feed {
         (url, text): (&str, &[u8]),
         last: Option<&Stamp>,
         now: Timestamp,
-    ) -> Result<Option<Kept>, String> {
+    ) -> Result<Option<CheckedText>, String> {
         if text.len() > WHOLE_MAX {
             let signers = self.signers()?;
             let trust = self.trust(signers.as_deref(), last, now);
@@ -206,7 +206,7 @@ impl Feed {
             let extract = extract(text, &trust, |part| packing.add(part.as_bytes()));
             let extract = extract.map_err(|error| error.to_string())?;
             let packed = packing.finish();
-            return Ok(Some(Kept {
+            return Ok(Some(CheckedText {
                 validity: extract.validity,
                 extract: Some(Extracted {
                     signer: extract.signer.map(|signer| signer.fingerprint()),
@@ -227,7 +227,7 @@ impl Feed {
             until: metadata.stamp.valid_until,
             cache: metadata.cache_duration,
         };
-        Ok(Some(Kept {
+        Ok(Some(CheckedText {
             packed: Packed::new(text),
             validity,
             extract: None,

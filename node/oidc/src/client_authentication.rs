@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 use crate::authorization::CLIENT_ID_MAX;
 use crate::jwk::Jwk;
 use crate::jws::{self, Kind, Token};
-use crate::parameters::{Known, Parameters};
+use crate::parameters::{ParameterLimits, Parameters};
 use crate::{ParameterError, Secret};
 
 /// Longest header, in bytes. Its texts may be encoded twice.
@@ -21,7 +21,7 @@ const HEADER_MAX: usize = 4 * (CLIENT_ID_MAX + SECRET_MAX);
 
 const SECRET_MAX: usize = 1024;
 
-const KNOWN: &Known = &[
+const KNOWN: &ParameterLimits = &[
     ("client_id", CLIENT_ID_MAX),
     ("client_secret", SECRET_MAX),
     ("client_assertion_type", 128),

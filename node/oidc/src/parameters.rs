@@ -18,7 +18,7 @@ pub enum Error {
 }
 
 /// The parameters that a request may have, each with the most bytes of its value.
-pub(crate) type Known = [(&'static str, usize)];
+pub(crate) type ParameterLimits = [(&'static str, usize)];
 
 /// The known parameters of a request that are not empty. The standard treats an empty value as none.
 pub(crate) struct Parameters<'a>(Vec<(&'static str, &'a str)>);
@@ -26,7 +26,7 @@ pub(crate) struct Parameters<'a>(Vec<(&'static str, &'a str)>);
 impl<'a> Parameters<'a> {
     pub(crate) fn read(
         pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
-        known: &Known,
+        known: &ParameterLimits,
     ) -> Result<Self, Error> {
         let mut found: Vec<(&str, &str)> = Vec::new();
         for (name, value) in pairs {

@@ -8,11 +8,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::{Value, json};
 
-use crate::parameters::{Known, Parameters};
+use crate::parameters::{ParameterLimits, Parameters};
 use crate::redirect_uri::URI_MAX;
 use crate::{ParameterError, Secret, client_authentication};
 
-const KNOWN: &Known = &[
+const KNOWN: &ParameterLimits = &[
     ("grant_type", 128),
     ("response_type", 128),
     ("code", TOKEN_MAX),

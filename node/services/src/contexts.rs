@@ -2,7 +2,7 @@
 
 use castor_proto::ticket::Principal;
 
-use super::demand::{FactorPolicy, is_satisfied};
+use super::factor_policy::{FactorPolicy, is_satisfied};
 use super::factors::{Factor, is_shown};
 
 /// A password over HTTPS: every sign-in has this.

@@ -333,7 +333,7 @@ impl<'a> Parser<'a> {
             _ => None,
         };
         if let Some(plain) = plain.filter(|_| ended) {
-            self.take(word.len());
+            self.advance(word.len());
             return Ok(plain);
         }
         let text = self.rest.split('\n').next().unwrap_or("").trim();
@@ -349,11 +349,11 @@ impl<'a> Parser<'a> {
                  in double quotes",
             ));
         }
-        self.take(text.len());
+        self.advance(text.len());
         Ok(Value::String(text.to_owned()))
     }
 
-    fn take(&mut self, bytes: usize) {
+    fn advance(&mut self, bytes: usize) {
         let (taken, rest) = self.rest.split_at_checked(bytes).unwrap_or((self.rest, ""));
         self.column += taken.chars().count();
         self.rest = rest;
@@ -362,7 +362,7 @@ impl<'a> Parser<'a> {
     /// Text of several lines in three single quotes, without the indentation of the first.
     fn lines(&mut self) -> Result<String, JsonError> {
         let (opened, indent) = (self.line, self.column);
-        self.take(3);
+        self.advance(3);
         let Some((inside, rest)) = self.rest.split_once("'''") else {
             return Err(JsonError {
                 line: opened,
@@ -402,7 +402,7 @@ impl<'a> Parser<'a> {
     fn take_while(&mut self, accept: impl Fn(char) -> bool) -> &'a str {
         let end = self.rest.find(|c| !accept(c)).unwrap_or(self.rest.len());
         let word = self.rest.get(..end).unwrap_or("");
-        self.take(end);
+        self.advance(end);
         word
     }
 
@@ -460,7 +460,7 @@ impl<'a> Parser<'a> {
             .ok()
             .filter(|_| digits.bytes().all(|b| b.is_ascii_hexdigit()))
             .ok_or_else(|| self.error("`\\u` needs four hexadecimal digits"))?;
-        self.take(4);
+        self.advance(4);
         Ok(code)
     }
 }

@@ -9,7 +9,7 @@
 //! - `rivals`: two definitions for one address; [`address`]: one that never counts; [`twins`]: two for one SAML application
 //! - [`access`], [`handlers`], [`participation`]: who may use a service, and with which session
 //! - [`factors`]: second factors, and which a session has; [`contexts`]: what SAML calls them
-//! - [`demand`]: who needs one, and by which rule
+//! - [`factor_policy`]: who needs one, and by which rule
 //! - [`release`]: which name and attributes it sees; [`key`]: what is encrypted for it; [`official`]: what SAML calls attributes
 //! - [`proxy`]: whether it may proxy; [`saml`]: the terms for SAML 2 service providers; [`uploaded`]: their metadata
 //! - [`oidc`]: the terms for clients of OpenID Connect and OAuth 2, and what they learn; [`connect`]: connects one
@@ -24,8 +24,8 @@ pub mod connect;
 pub mod contexts;
 pub mod copies;
 pub mod definition;
-pub mod demand;
 pub mod dots;
+pub mod factor_policy;
 pub mod factors;
 pub mod file;
 pub mod handlers;

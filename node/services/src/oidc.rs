@@ -133,7 +133,7 @@ pub struct ScopeClaims {
 
 /// What an application learns about a person.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Told {
+pub struct PersonClaims {
     /// `sub`
     pub subject: String,
     /// All other claims about the person.
@@ -201,7 +201,12 @@ impl RegisteredService {
 
     /// What the application learns about a person with these scopes; `None` if the definition cannot make a name for the
     /// person. Treat that as a refusal.
-    pub fn tell(&self, person: &Principal, scopes: &[String], names: &Names) -> Option<Told> {
+    pub fn tell(
+        &self,
+        person: &Principal,
+        scopes: &[String],
+        names: &Names,
+    ) -> Option<PersonClaims> {
         let terms = self.oidc.as_ref()?;
         let released = self.release(person, &terms.client_id)?;
         let scopes = terms.allowed(scopes);
@@ -221,7 +226,7 @@ impl RegisteredService {
         if is_named && !claims.contains_key(USER_NAME) {
             claims.insert(USER_NAME.to_owned(), released.user.clone().into());
         }
-        Some(Told {
+        Some(PersonClaims {
             subject: match &terms.subject {
                 Subject::Public => released.user,
                 Subject::Pairwise { sector, id } => id.of(person, sector),

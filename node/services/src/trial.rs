@@ -12,10 +12,10 @@ use http::HeaderMap;
 use super::RegisteredService;
 use super::access::{Access, Asking};
 use super::definition::{Protocol, Standing};
-use super::demand::{Demand, Entry, general};
+use super::factor_policy::{Demand, Entry, general};
 use super::registry::{Snapshot, Uncovered};
 use super::release::{AttributeRelease, Choice, Condition, Released};
-use castor_api::saml::{NameId, Told};
+use castor_api::saml::{NameId, SamlTrial};
 use castor_config as config;
 use castor_oidc::claims::Names;
 
@@ -130,7 +130,7 @@ pub fn at(
 /// has it.
 pub fn at_provider(
     snapshot: &Snapshot,
-    (entity_id, told): (&str, Told),
+    (entity_id, told): (&str, SamlTrial),
     user: Option<TrialPerson>,
     now: WallMs,
 ) -> Found {
@@ -229,7 +229,7 @@ fn person(service: &RegisteredService, url: &str, user: TrialPerson, now: WallMs
         headers: &HeaderMap::new(),
     };
     let refused = refused(service, principal, handler, &asking);
-    let demand = || demand(service, principal, &user, now);
+    let demand = || factor_needed(service, principal, &user, now);
     Person {
         released: service.release(principal, url),
         demand: refused.is_none().then(demand),
@@ -240,7 +240,7 @@ fn person(service: &RegisteredService, url: &str, user: TrialPerson, now: WallMs
 }
 
 /// The second factor that a person needs at an application, with a request that asks for none itself.
-fn demand(
+fn factor_needed(
     service: &RegisteredService,
     principal: &Principal,
     user: &TrialPerson,

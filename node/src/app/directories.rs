@@ -21,12 +21,12 @@ const AGAIN: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub(super) struct Troubles {
     degraded: Degraded,
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<DirectoryProblems>>,
 }
 
 /// What is wrong, by the number of the directory. A reload can bring another one with the same name.
 #[derive(Debug, Default)]
-struct Known {
+struct DirectoryProblems {
     next: u64,
     says: BTreeMap<u64, String>,
 }
@@ -49,7 +49,7 @@ impl Troubles {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, DirectoryProblems> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -17,7 +17,7 @@ use crate::clients::phpcas::page;
 use crate::support::demo::Demo;
 use crate::support::listener::Listener;
 use crate::support::person::{encode, validate_url};
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 use crate::support::wait;
 
 const LIMIT: Duration = Duration::from_secs(10);
@@ -186,7 +186,7 @@ fn mod_auth_cas_takes_proxy_tickets_where_it_asks_for_proxies() {
     for (site, user) in [(&apache.proxied, "casuser"), (&apache.site, "")] {
         let home = format!("{site}/app/");
         let pt = proxy_ticket(&demo, &pgt, &home);
-        let mut program = Visitor::new(&demo);
+        let mut program = CookieClient::new(&demo);
         program.get(&format!("{home}?ticket={pt}"));
         let answer = program.get(&home);
         assert_eq!(
@@ -209,7 +209,7 @@ fn phpcas_takes_tickets_of_the_proxy_it_allows_and_of_no_other() {
         let folder = tempfile::tempdir().expect("a folder");
         let (_program, home) = page(&demo, "3.0", allowed, folder.path());
         let pt = proxy_ticket(&demo, &pgt, &home);
-        let mut program = Visitor::new(&demo);
+        let mut program = CookieClient::new(&demo);
         let answer = program.visit(&format!("{home}?ticket={pt}"));
         let told: Value = serde_json::from_str(&answer.body).unwrap_or_default();
         if welcome {

@@ -21,7 +21,7 @@ fn start(demo: &mut Demo, nodes: &[usize]) {
     nodes.iter().for_each(|node| demo.wait_ready(*node));
 }
 
-fn kept(demo: &Demo, node: usize, end: &str) -> PathBuf {
+fn state_file(demo: &Demo, node: usize, end: &str) -> PathBuf {
     let config = &demo.cluster.nodes[node].config;
     config
         .with_file_name("state")
@@ -44,7 +44,7 @@ fn sessions_outlive_a_stop_of_all_nodes_once_and_ended_ones_do_not() {
     leaves.get(&format!("{front}/logout"));
     shut_down(&demo);
     for node in 0..3 {
-        assert!(kept(&demo, node, "").exists(), "{}", demo.log());
+        assert!(state_file(&demo, node, "").exists(), "{}", demo.log());
     }
 
     start(&mut demo, &[0, 1, 2]);
@@ -56,7 +56,7 @@ fn sessions_outlive_a_stop_of_all_nodes_once_and_ended_ones_do_not() {
             "signed out is signed out"
         );
         wait::until("the file is used up", READY_LIMIT, || {
-            let left = ["", ".taken"].map(|end| kept(&demo, node, end).exists());
+            let left = ["", ".taken"].map(|end| state_file(&demo, node, end).exists());
             (left == [false, false]).then_some(())
         });
     }
@@ -73,12 +73,12 @@ fn sessions_outlive_a_stop_of_all_nodes_once_and_ended_ones_do_not() {
     start(&mut demo, &[0]);
     let url = demo.cluster.nodes[0].url.clone();
     assert!(stays.get(&login_url(&url, APP)).asks_for_password());
-    assert!(kept(&demo, 0, ".unused").exists());
+    assert!(state_file(&demo, 0, ".unused").exists());
     stays.sign_in(&demo.cluster, &url, APP);
     start(&mut demo, &[1, 2]);
     for node in [1, 2] {
         wait::until("the file is set aside", READY_LIMIT, || {
-            kept(&demo, node, ".unused").exists().then_some(())
+            state_file(&demo, node, ".unused").exists().then_some(())
         });
         stays.next_ticket(&demo.cluster.nodes[node].url, APP);
     }

@@ -10,7 +10,7 @@ use castor_proto::hello::{Accepted, ClusterTag, Hello, HelloAnswer, Refusal as H
 use castor_proto::ids::{Ballot, ClaimId, Incarnation, Member, NodeName};
 use castor_proto::message::{Ask, Compare, PeerMessage, Phase, Refusal, Vote};
 use castor_proto::rounds::{
-    Asked, BucketDigests, BucketFrom, Digested, Position, ShardFrom, TicketDigests,
+    BucketDigests, BucketFrom, Digested, DigestsWanted, Position, ShardFrom, TicketDigests,
 };
 use castor_proto::ticket::{
     IdKeys, IdParts, Payload, Pgt, Principal, Pt, St, Tgt, TicketBody, TicketId, TicketKey,
@@ -396,18 +396,21 @@ pub(crate) fn messages_v2() -> Vec<(&'static str, PeerMessage)> {
     };
     let shards = (0..256u128).map(|shard| shard << 100).collect();
     vec![
-        ("round_request_shards", request(Asked::Shards(bucket))),
+        (
+            "round_request_shards",
+            request(DigestsWanted::Shards(bucket)),
+        ),
         (
             "round_request_buckets",
-            request(Asked::Buckets(vec![shard_from])),
+            request(DigestsWanted::Buckets(vec![shard_from])),
         ),
         (
             "round_request_pairs",
-            request(Asked::Pairs(vec![bucket_from])),
+            request(DigestsWanted::Pairs(vec![bucket_from])),
         ),
         (
             "round_request_states",
-            request(Asked::States(vec![key, last])),
+            request(DigestsWanted::States(vec![key, last])),
         ),
         (
             "round_reply_shards",

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use castor_proto::ids::Member;
 use castor_proto::limits;
 use castor_proto::message::PeerMessage;
-use castor_proto::rounds::{Asked, BucketDigests, BucketFrom, Digested, ShardFrom, TicketDigests};
+use castor_proto::rounds::{
+    BucketDigests, BucketFrom, Digested, DigestsWanted, ShardFrom, TicketDigests,
+};
 use castor_proto::ticket::TicketKey;
 
 use super::Engine;
@@ -15,15 +17,15 @@ use super::digests::bucket_of;
 pub(super) const WALKS_MAX: usize = 8;
 
 impl Engine {
-    pub(super) fn asked_for_round(&mut self, from: &Member, rpc: u64, asked: &Asked) {
+    pub(super) fn asked_for_round(&mut self, from: &Member, rpc: u64, asked: &DigestsWanted) {
         let digests = match asked {
-            Asked::Shards(first) => {
+            DigestsWanted::Shards(first) => {
                 let edge = self.edge().from(*first);
                 Digested::Shards(edge.bucket(), self.digests.shards(edge))
             }
-            Asked::Buckets(parts) => Digested::Buckets(self.tell_buckets(parts)),
-            Asked::Pairs(parts) => Digested::Pairs(self.tell_pairs(parts)),
-            Asked::States(keys) => {
+            DigestsWanted::Buckets(parts) => Digested::Buckets(self.tell_buckets(parts)),
+            DigestsWanted::Pairs(parts) => Digested::Pairs(self.tell_pairs(parts)),
+            DigestsWanted::States(keys) => {
                 let states = keys.iter().map(|key| self.settled_digest(key));
                 Digested::States(states.collect())
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use castor_proto::delta::Entry;
 use castor_proto::ids::Member;
 use castor_proto::message::PeerMessage;
-use castor_proto::rounds::{Asked, Digested};
+use castor_proto::rounds::{Digested, DigestsWanted};
 use castor_proto::ticket::TicketKey;
 
 use super::config::Micros;
@@ -173,7 +173,7 @@ impl Engine {
         self.compares.len() > 0
     }
 
-    fn compare_ask(&mut self, op: CompareOp, asked: Asked) {
+    fn compare_ask(&mut self, op: CompareOp, asked: DigestsWanted) {
         let peer = op.way.peer.clone();
         let rpc = self.compare_wait(op);
         self.send(&peer, PeerMessage::RoundRequest { rpc, asked });

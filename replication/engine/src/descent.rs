@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use castor_proto::ids::Member;
 use castor_proto::limits;
-use castor_proto::rounds::{Asked, BucketDigests, BucketFrom, Digested, ShardFrom, TicketDigests};
+use castor_proto::rounds::{
+    BucketDigests, BucketFrom, Digested, DigestsWanted, ShardFrom, TicketDigests,
+};
 use castor_proto::ticket::TicketKey;
 
 use super::Engine;
@@ -55,8 +57,8 @@ impl Descent {
     }
 
     /// The first question.
-    pub(super) fn begin(&self) -> Asked {
-        Asked::Shards(self.first)
+    pub(super) fn begin(&self) -> DigestsWanted {
+        DigestsWanted::Shards(self.first)
     }
 
     /// Whether there is nothing left to ask.
@@ -66,7 +68,7 @@ impl Descent {
 
     /// The next question, at the deepest level that has work left. Subtracts from `left` how many shards the
     /// answer must search; a question for buckets counts as one.
-    pub(super) fn next(&mut self, left: &mut usize) -> Option<Asked> {
+    pub(super) fn next(&mut self, left: &mut usize) -> Option<DigestsWanted> {
         if *left == 0 || self.is_over() {
             return None;
         }
@@ -74,7 +76,7 @@ impl Descent {
             *left -= 1;
             let count = self.shards.len().min(SHARDS_PER_STEP);
             self.asked_shards = self.shards.drain(..count).collect();
-            return Some(Asked::Buckets(self.asked_shards.clone()));
+            return Some(DigestsWanted::Buckets(self.asked_shards.clone()));
         }
         let most = WALKS_MAX.min(*left);
         let mut shards = BTreeSet::new();
@@ -86,7 +88,7 @@ impl Descent {
             self.asked_buckets.extend(self.buckets.pop_front());
         }
         *left -= shards.len();
-        Some(Asked::Pairs(self.asked_buckets.clone()))
+        Some(DigestsWanted::Pairs(self.asked_buckets.clone()))
     }
 
     /// Compares the tickets in a part of a bucket, as far as the peer has sent them.

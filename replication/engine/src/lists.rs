@@ -11,7 +11,7 @@ use castor_proto::delta::{Entry, Joined, ServiceKey, ServiceUse, UseRef, join_li
 use castor_proto::ids::{ClaimId, WallMs};
 
 use super::packed_id;
-use super::urls::{self, Known};
+use super::urls::{self, UrlTable};
 
 /// Flags above the stamp: the URL is stored as a number; more text follows it.
 const SHARED: u64 = 1 << 46;
@@ -31,21 +31,21 @@ type Of<V> = (ServiceKey, V);
 
 /// The parts of one packed visit.
 #[derive(Clone, Copy)]
-struct Visit<'d> {
+struct UnpackedVisit<'d> {
     span: &'d [u8],
     stamp: WallMs,
-    place: Place<'d>,
+    place: VisitedUrl<'d>,
     ticket: &'d [u8],
 }
 
 #[derive(Clone, Copy)]
-enum Place<'d> {
+enum VisitedUrl<'d> {
     Shared { number: u32, rest: &'d str },
     Own { key: ServiceKey, url: &'d str },
 }
 
 struct Read<'d> {
-    visits: Vec<Visit<'d>>,
+    visits: Vec<UnpackedVisit<'d>>,
     told: Vec<(ServiceKey, WallMs)>,
     decided: Option<ClaimId>,
 }
@@ -70,7 +70,7 @@ impl<'d> Reader<'d> {
         std::str::from_utf8(self.bytes(length as usize)?).ok()
     }
 
-    fn visit(&mut self) -> Option<Visit<'d>> {
+    fn visit(&mut self) -> Option<UnpackedVisit<'d>> {
         let whole = self.0;
         let word = self.number(STAMP_BYTES)?;
         let place = if word & SHARED > 0 {
@@ -80,15 +80,15 @@ impl<'d> Reader<'d> {
             } else {
                 ""
             };
-            Place::Shared { number, rest }
+            VisitedUrl::Shared { number, rest }
         } else {
             let key = ServiceKey(self.number(8)?);
             let url = self.text()?;
-            Place::Own { key, url }
+            VisitedUrl::Own { key, url }
         };
         let ticket = self.bytes(packed_id::packed_len(self.0)?)?;
         let span = whole.get(..whole.len() - self.0.len())?;
-        Some(Visit {
+        Some(UnpackedVisit {
             span,
             stamp: word & STAMP,
             place,
@@ -185,19 +185,19 @@ impl PartialEq for Use<'_, '_> {
 
 impl Eq for Use<'_, '_> {}
 
-impl<'d> Visit<'d> {
+impl<'d> UnpackedVisit<'d> {
     /// The key of the application and the parts of its URL.
-    fn place<'u>(&self, known: &'u Known) -> (ServiceKey, &'u str, &'d str) {
+    fn place<'u>(&self, known: &'u UrlTable) -> (ServiceKey, &'u str, &'d str) {
         match self.place {
-            Place::Own { key, url } => (key, "", url),
-            Place::Shared { number, rest } => {
+            VisitedUrl::Own { key, url } => (key, "", url),
+            VisitedUrl::Shared { number, rest } => {
                 let (key, url) = known.get(number).unwrap_or((ServiceKey(0), ""));
                 (key, url, rest)
             }
         }
     }
 
-    fn held<'u>(&self, known: &'u Known) -> (ServiceKey, Use<'d, 'u>) {
+    fn held<'u>(&self, known: &'u UrlTable) -> (ServiceKey, Use<'d, 'u>) {
         let (key, url, rest) = self.place(known);
         let held = Use {
             stamp: self.stamp,
@@ -238,7 +238,7 @@ impl Lists {
         &mut self,
         change: &Entry,
         decided: Option<ClaimId>,
-        known: &mut Known,
+        known: &mut UrlTable,
         done: &mut Joined,
     ) -> i64 {
         let packed = std::mem::take(&mut self.0);
@@ -274,13 +274,13 @@ impl Lists {
     }
 
     /// Releases the shared URLs when the session is deleted. Returns how many bytes this freed, as estimated.
-    pub(super) fn give_back(&self, known: &mut Known) -> i64 {
+    pub(super) fn give_back(&self, known: &mut UrlTable) -> i64 {
         let held = read(&self.0);
         held.visits.iter().map(|v| v.give_back(known)).sum()
     }
 
     /// When an application was last visited; 0 if never.
-    pub(super) fn stamp(&self, key: ServiceKey, known: &Known) -> WallMs {
+    pub(super) fn stamp(&self, key: ServiceKey, known: &UrlTable) -> WallMs {
         let visits = read(&self.0).visits;
         let at = visits.binary_search_by_key(&key, |visit| visit.place(known).0);
         let visit = at.ok().and_then(|at| visits.get(at));
@@ -288,9 +288,9 @@ impl Lists {
     }
 
     /// The visited and the told applications, unpacked.
-    pub(super) fn unpack(&self, known: &Known) -> (Vec<Of<ServiceUse>>, Vec<Of<WallMs>>) {
+    pub(super) fn unpack(&self, known: &UrlTable) -> (Vec<Of<ServiceUse>>, Vec<Of<WallMs>>) {
         let held = read(&self.0);
-        let whole = |visit: &Visit<'_>| {
+        let whole = |visit: &UnpackedVisit<'_>| {
             let (key, url, rest) = visit.place(known);
             let used = ServiceUse {
                 stamp: visit.stamp,
@@ -305,7 +305,7 @@ impl Lists {
     /// Calls `look` with the same lists, but with all texts in one buffer.
     pub(super) fn seen<R>(
         &self,
-        known: &Known,
+        known: &UrlTable,
         look: impl FnOnce(Vec<(ServiceKey, UseRef<'_>)>, Vec<(ServiceKey, WallMs)>) -> R,
     ) -> R {
         let held = read(&self.0);
@@ -330,9 +330,9 @@ impl Lists {
     }
 }
 
-impl Visit<'_> {
-    fn give_back(&self, known: &mut Known) -> i64 {
-        let Place::Shared { number, .. } = self.place else {
+impl UnpackedVisit<'_> {
+    fn give_back(&self, known: &mut UrlTable) -> i64 {
+        let VisitedUrl::Shared { number, .. } = self.place else {
             return 0;
         };
         let freed = known.alone(number);
@@ -345,7 +345,7 @@ fn write(
     visits: &[(ServiceKey, Source<'_>)],
     told: &[(ServiceKey, WallMs)],
     decided: Option<ClaimId>,
-    known: &mut Known,
+    known: &mut UrlTable,
     grown: &mut i64,
 ) -> Vec<u8> {
     if visits.is_empty() && told.is_empty() && decided.is_none() {
@@ -370,7 +370,7 @@ fn write(
     out
 }
 
-fn write_visit(key: ServiceKey, news: &ServiceUse, known: &mut Known, out: &mut Vec<u8>) -> i64 {
+fn write_visit(key: ServiceKey, news: &ServiceUse, known: &mut UrlTable, out: &mut Vec<u8>) -> i64 {
     let (url, rest) = urls::split(&news.url);
     let number = known.add_use(key, url);
     if let Some(number) = number {

@@ -21,10 +21,10 @@ const KEY: usize = 16;
 const SESSION_BYTES: i64 = 38;
 
 /// The person and the key of the session.
-type Place = [u8; PERSON + KEY];
+type IndexEntry = [u8; PERSON + KEY];
 
 pub(super) struct People {
-    sets: Vec<Lock<BTreeSet<Place>>>,
+    sets: Vec<Lock<BTreeSet<IndexEntry>>>,
 }
 
 impl People {
@@ -67,13 +67,13 @@ impl People {
         places.sum::<usize>() as i64 * SESSION_BYTES
     }
 
-    fn find(&self, principal: &str) -> (&Lock<BTreeSet<Place>>, [u8; PERSON]) {
+    fn find(&self, principal: &str) -> (&Lock<BTreeSet<IndexEntry>>, [u8; PERSON]) {
         let [set, a, b, c, d, e, f, ..] = *blake3::hash(principal.as_bytes()).as_bytes();
         (&self.sets[usize::from(set)], [a, b, c, d, e, f])
     }
 }
 
-fn place(person: [u8; PERSON], key: [u8; KEY]) -> Place {
+fn place(person: [u8; PERSON], key: [u8; KEY]) -> IndexEntry {
     let mut place = [0; PERSON + KEY];
     place[..PERSON].copy_from_slice(&person);
     place[PERSON..].copy_from_slice(&key);

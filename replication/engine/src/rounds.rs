@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use castor_proto::ids::Member;
 use castor_proto::limits;
 use castor_proto::message::{PeerMessage, Phase};
-use castor_proto::rounds::{Asked, Digested, Position};
+use castor_proto::rounds::{Digested, DigestsWanted, Position};
 
 use super::config::Micros;
 use super::descent::{Descent, Difference};
@@ -142,12 +142,12 @@ impl Engine {
         }
     }
 
-    fn look_asks(&mut self, mut look: Look, asked: Asked) {
+    fn look_asks(&mut self, mut look: Look, asked: DigestsWanted) {
         look.awaited = Some(self.ask_for_round(&look.way.peer, asked));
         self.rounds.look = Some(look);
     }
 
-    fn ask_for_round(&mut self, peer: &Member, asked: Asked) -> Awaited {
+    fn ask_for_round(&mut self, peer: &Member, asked: DigestsWanted) -> Awaited {
         let rpc = self.numbers.next();
         self.send(peer, PeerMessage::RoundRequest { rpc, asked });
         let since = self.now.mono;
@@ -224,7 +224,7 @@ impl Engine {
             return;
         };
         let keys = suspicion.suspects.iter().map(|suspect| suspect.key);
-        let awaited = self.ask_for_round(&peer, Asked::States(keys.collect()));
+        let awaited = self.ask_for_round(&peer, DigestsWanted::States(keys.collect()));
         self.rounds.second = Some(SecondLook {
             peer,
             awaited,

@@ -30,10 +30,10 @@ struct Url {
 
 /// The URLs behind one lock. It is taken after all other locks, and only for a short time.
 #[derive(Default)]
-pub(super) struct Urls(Lock<Known>);
+pub(super) struct Urls(Lock<UrlTable>);
 
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct UrlTable {
     numbers: BTreeMap<ServiceKey, u32>,
     urls: BTreeMap<u32, Url>,
     /// Numbers that were in use and are free again.
@@ -49,11 +49,11 @@ impl Url {
 }
 
 impl Urls {
-    pub(super) fn read<R>(&self, look: impl FnOnce(&Known) -> R) -> R {
+    pub(super) fn read<R>(&self, look: impl FnOnce(&UrlTable) -> R) -> R {
         self.0.read(look)
     }
 
-    pub(super) fn write<R>(&self, change: impl FnOnce(&mut Known) -> R) -> R {
+    pub(super) fn write<R>(&self, change: impl FnOnce(&mut UrlTable) -> R) -> R {
         self.0.write(change)
     }
 }
@@ -64,7 +64,7 @@ pub(super) fn split(url: &str) -> (&str, &str) {
     url.split_at_checked(at).unwrap_or((url, ""))
 }
 
-impl Known {
+impl UrlTable {
     /// The key and the text for a number.
     pub(super) fn get(&self, number: u32) -> Option<(ServiceKey, &str)> {
         self.urls.get(&number).map(|url| (url.key, &*url.text))
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_url_is_kept_while_it_is_used() {
-        let mut known = Known::default();
+        let mut known = UrlTable::default();
         let (a, b) = (ServiceKey(1), ServiceKey(2));
         assert_eq!(known.add_use(a, "https://a/"), Some(0));
         assert_eq!(known.add_use(b, "https://b/"), Some(1));
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn there_are_no_more_than_so_many() {
-        let mut known = Known::default();
+        let mut known = UrlTable::default();
         assert_eq!(known.add_use(ServiceKey(0), &"x".repeat(URL_MAX + 1)), None);
         for key in 0..URLS_MAX as u64 {
             assert!(known.add_use(ServiceKey(key), "https://a/").is_some());

@@ -14,11 +14,11 @@ const LIST: &str = "replication/sim/mutants/defects.txt";
 pub(crate) struct List {
     /// Name and description.
     defects: Vec<(String, String)>,
-    places: Vec<Place>,
+    places: Vec<PatchSite>,
 }
 
 /// A place in the engine that changes.
-struct Place {
+struct PatchSite {
     /// The defects that change it.
     names: Vec<String>,
     file: String,
@@ -47,13 +47,15 @@ impl List {
                 }
                 ("-", Some(place)) => place.stands += &format!("{rest}\n"),
                 ("+", Some(place)) => place.instead += &format!("{rest}\n"),
-                (file, _) if file.ends_with(".rs") && rest.is_empty() => list.places.push(Place {
-                    names: names.clone(),
-                    file: file.to_owned(),
-                    line,
-                    stands: String::new(),
-                    instead: String::new(),
-                }),
+                (file, _) if file.ends_with(".rs") && rest.is_empty() => {
+                    list.places.push(PatchSite {
+                        names: names.clone(),
+                        file: file.to_owned(),
+                        line,
+                        stands: String::new(),
+                        instead: String::new(),
+                    })
+                }
                 _ => return Err(format!("{LIST}:{line}: cannot be read: {content}")),
             }
         }
@@ -88,7 +90,7 @@ impl List {
 
     /// The source of a file with its defects.
     pub(crate) fn plant(&self, file: &str, source: &str) -> Result<String, String> {
-        let mut changes: BTreeMap<(usize, usize), Vec<&Place>> = BTreeMap::new();
+        let mut changes: BTreeMap<(usize, usize), Vec<&PatchSite>> = BTreeMap::new();
         let mut added = String::new();
         for place in self.places.iter().filter(|place| place.file == file) {
             if place.stands.is_empty() {
@@ -112,7 +114,7 @@ impl List {
 }
 
 /// The text of each defect behind its switch, and the original text for all other cases.
-fn switch(places: &[&Place], stands: &str) -> String {
+fn switch(places: &[&PatchSite], stands: &str) -> String {
     let mut text = String::new();
     for place in places {
         let names = place.names.iter();
@@ -132,7 +134,7 @@ fn switch(places: &[&Place], stands: &str) -> String {
     }
 }
 
-impl Place {
+impl PatchSite {
     /// The part of the source that changes: the text between `«` and `»`, or all of it.
     fn find(&self, source: &str) -> Result<Range<usize>, String> {
         let solid = |text: &str| -> Vec<(usize, char)> {
@@ -166,7 +168,7 @@ impl Place {
     }
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for PatchSite {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let names = self.names.join(", ");
         write!(f, "{LIST}:{}: {names} in {}", self.line, self.file)

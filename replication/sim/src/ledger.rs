@@ -96,7 +96,7 @@ pub struct Grant {
 
 /// A request that has not been answered yet.
 #[derive(Debug, Clone)]
-pub struct Asked {
+pub struct OpenRequest {
     /// The node.
     pub node: usize,
     /// The process.
@@ -150,7 +150,7 @@ pub struct Ledger {
     /// All grants whose refresh tokens somebody has shown.
     pub grants: BTreeMap<SessionNo, Grant>,
     /// Requests that have not been answered yet.
-    pub asked: BTreeMap<u64, Asked>,
+    pub asked: BTreeMap<u64, OpenRequest>,
     /// Number of requests so far.
     pub operations: u64,
     /// Number of requests that succeeded.

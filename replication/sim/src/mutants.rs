@@ -19,7 +19,7 @@ const KEPT: &str = include_str!("../mutants.txt");
 
 /// A line of that file.
 #[derive(Debug, Clone, Copy)]
-struct Kept {
+struct FindingSeed {
     mutant: Mutant,
     /// The invariant that it must break.
     breaks: &'static str,
@@ -36,16 +36,16 @@ fn invariant(name: &str) -> Option<&'static str> {
 }
 
 /// Name, invariant, and the seed if one is known.
-fn read(line: &str) -> Option<Kept> {
+fn read(line: &str) -> Option<FindingSeed> {
     let mut words = line.split_whitespace();
-    Some(Kept {
+    Some(FindingSeed {
         mutant: by_name(words.next()?)?,
         breaks: invariant(words.next()?)?,
         seed: words.next().and_then(|seed| seed.parse().ok()),
     })
 }
 
-fn kept(mutant: Mutant) -> Option<Kept> {
+fn finding_seed(mutant: Mutant) -> Option<FindingSeed> {
     let mut lines = KEPT.lines().filter_map(read);
     lines.find(|kept| kept.mutant == mutant)
 }
@@ -72,7 +72,7 @@ fn planted(mutant: Mutant, seed: u64, until: Until) -> Outcome {
 }
 
 /// The defects to plant. `None` if none has this name, or if it is unknown what one of them breaks.
-fn chosen(only: Option<&str>) -> Option<Vec<Kept>> {
+fn chosen(only: Option<&str>) -> Option<Vec<FindingSeed>> {
     let all = Mutant::ALL.iter().map(|mutant| mutant.name);
     let names = only.map_or_else(|| all.collect(), |name| vec![name]);
     let find = |name| {
@@ -106,7 +106,7 @@ pub(crate) fn check(jobs: usize, budget: u64, only: Option<&str>) -> Option<bool
     Some(killed == all)
 }
 
-fn killed(kept: Kept, outcome: &Outcome) -> String {
+fn killed(kept: FindingSeed, outcome: &Outcome) -> String {
     let others = outcome.broken.iter().map(|violation| violation.invariant);
     let others: Vec<&str> = others.filter(|name| *name != kept.breaks).collect();
     let others = if others.is_empty() {
@@ -120,20 +120,20 @@ fn killed(kept: Kept, outcome: &Outcome) -> String {
     )
 }
 
-fn has_killed(kept: &Kept, outcome: &Outcome) -> bool {
+fn has_killed(kept: &FindingSeed, outcome: &Outcome) -> bool {
     let broken = outcome.violation.as_ref();
     broken.is_some_and(|violation| violation.invariant == kept.breaks)
 }
 
 /// Runs the known seeds of all defects in parallel.
-fn try_known(chosen: &[Kept], jobs: usize) -> BTreeMap<&'static str, Outcome> {
+fn try_known(chosen: &[FindingSeed], jobs: usize) -> BTreeMap<&'static str, Outcome> {
     let stop = AtomicBool::new(false);
     let bounds = Bounds {
         jobs,
         until: None,
         stop: &stop,
     };
-    let work: Vec<(Kept, u64)> = chosen
+    let work: Vec<(FindingSeed, u64)> = chosen
         .iter()
         .filter_map(|kept| Some((*kept, kept.seed?)))
         .collect();
@@ -152,7 +152,7 @@ fn try_known(chosen: &[Kept], jobs: usize) -> BTreeMap<&'static str, Outcome> {
 }
 
 /// The first seed, in the order of trying, that finds a defect.
-fn hunt(kept: Kept, jobs: usize, budget: u64) -> Option<Outcome> {
+fn hunt(kept: FindingSeed, jobs: usize, budget: u64) -> Option<Outcome> {
     let stop = AtomicBool::new(false);
     let bounds = Bounds {
         jobs,
@@ -243,5 +243,9 @@ fn every_defect_has_a_name_a_story_and_an_invariant_of_its_own() {
         assert!(read(line).is_some(), "no defect and invariant: {line}");
     }
     assert_eq!(lines.count(), names.len());
-    assert!(Mutant::ALL.iter().all(|mutant| kept(*mutant).is_some()));
+    assert!(
+        Mutant::ALL
+            .iter()
+            .all(|mutant| finding_seed(*mutant).is_some())
+    );
 }

@@ -108,7 +108,9 @@ impl Board {
 
     /// Takes in what the nodes that are alive publish.
     pub(super) fn hear<'a>(&self, live: impl Iterator<Item = (NodeName, &'a NodeState)>) {
-        let heard = live.map(|(node, state)| (node, told(state))).collect();
+        let heard = live
+            .map(|(node, state)| (node, published_notes(state)))
+            .collect();
         self.others
             .send_if_modified(|others| std::mem::replace(others, heard) != *others);
     }
@@ -142,7 +144,7 @@ pub(super) fn write(notes: &Notes, state: &mut NodeState) {
     }
 }
 
-fn told(state: &NodeState) -> Notes {
+fn published_notes(state: &NodeState) -> Notes {
     let told = state.iter_prefix(KEY_PREFIX).take(NOTES_MAX);
     let named = told.filter_map(|(key, text)| {
         Some((key.strip_prefix(KEY_PREFIX)?.to_owned(), text.value.clone()))

@@ -224,7 +224,7 @@ impl<'a> Reader<'a> {
                 return Some(content);
             }
             let length = usize::from(self.u16()?);
-            let block = self.take(length)?;
+            let block = self.next_bytes(length)?;
             let block = match kind {
                 PLAIN => Cow::Borrowed(block),
                 COMPRESSED => Cow::Owned(zstd::bulk::decompress(block, BLOCK_MAX).ok()?),
@@ -261,10 +261,10 @@ impl<'a> Reader<'a> {
 
     fn text(&mut self) -> Option<&'a str> {
         let length = usize::from(self.u16()?);
-        std::str::from_utf8(self.take(length)?).ok()
+        std::str::from_utf8(self.next_bytes(length)?).ok()
     }
 
-    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
+    fn next_bytes(&mut self, length: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.rest.split_at_checked(length)?;
         self.rest = rest;
         Some(taken)

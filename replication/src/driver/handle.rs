@@ -386,7 +386,7 @@ impl Handle {
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
-    pub async fn told(
+    pub async fn record_logouts_sent(
         &self,
         key: TicketKey,
         services: Vec<(ServiceKey, WallMs)>,

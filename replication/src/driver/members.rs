@@ -106,7 +106,7 @@ impl Members {
 
     async fn look(&mut self, live: &mut watch::Receiver<Live>) {
         let picture = live.borrow_and_update().clone();
-        self.removed = removals::told(picture.values());
+        self.removed = removals::published(picture.values());
         let others = picture.iter().filter_map(|(id, state)| {
             let node = NodeName::parse(&id.node_id).ok()?;
             self.is_other(&node).then_some((node, state))

@@ -88,7 +88,7 @@ struct Side {
 }
 
 impl Side {
-    fn take(&mut self, now: Instant, datagram: &[u8], out: &mut Way) {
+    fn receive(&mut self, now: Instant, datagram: &[u8], out: &mut Way) {
         let mut answer = Vec::new();
         let event = self.endpoint.handle(
             now,
@@ -224,10 +224,10 @@ fn measure(line: Line, factory: Arc<dyn ControllerFactory + Send + Sync>) -> Mea
         let next = wakes.into_iter().chain(comes).flatten().min().unwrap();
         now = next.max(now + Duration::from_micros(1));
         while let Some((_, datagram)) = there.under_way.pop_front_if(|(at, _)| *at <= now) {
-            b.take(now, &datagram, &mut back);
+            b.receive(now, &datagram, &mut back);
         }
         while let Some((_, datagram)) = back.under_way.pop_front_if(|(at, _)| *at <= now) {
-            a.take(now, &datagram, &mut there);
+            a.receive(now, &datagram, &mut there);
         }
     }
     load.beats.sort_unstable();

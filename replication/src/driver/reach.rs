@@ -113,7 +113,7 @@ impl Links {
 mod tests {
     use super::*;
 
-    fn told(text: &str) -> Notes {
+    fn notes_with(text: &str) -> Notes {
         Notes::from([(format!("{PART}.now"), text.to_owned())])
     }
 
@@ -131,14 +131,14 @@ mod tests {
                 .collect::<Vec<_>>()
                 .try_into()
                 .unwrap();
-            assert_eq!(Reach::find(&told(&text)), Some(reach));
+            assert_eq!(Reach::find(&notes_with(&text)), Some(reach));
         }
     }
 
     #[test]
     fn nonsense_tells_nothing() {
         for text in ["", "a", "a\ncas1=x", "a\nCAS 1=1"] {
-            assert_eq!(Reach::find(&told(text)), None, "{text:?}");
+            assert_eq!(Reach::find(&notes_with(text)), None, "{text:?}");
         }
     }
 }

@@ -57,7 +57,7 @@ impl Removals {
 }
 
 /// The removals that other nodes publish; from each node at most as many as there may be members.
-pub(super) fn told<'a>(states: impl Iterator<Item = &'a NodeState>) -> BTreeSet<Member> {
+pub(super) fn published<'a>(states: impl Iterator<Item = &'a NodeState>) -> BTreeSet<Member> {
     let words = states.flat_map(|state| state.iter_prefix(KEY_PREFIX).take(MEMBERS_MAX));
     let members = words.filter_map(|(key, word)| {
         Some(Member {
@@ -93,7 +93,7 @@ mod tests {
         removals.add(&b);
         removals.publish(&mut state);
         let both = BTreeSet::from([a.clone(), b.clone()]);
-        assert_eq!(told(std::iter::once(&state)), both);
+        assert_eq!(published(std::iter::once(&state)), both);
 
         let later = member("n-a", 9);
         assert!(
@@ -102,7 +102,7 @@ mod tests {
         );
         assert!(removals.take_back(std::iter::once(&a)));
         removals.publish(&mut state);
-        assert_eq!(told(std::iter::once(&state)), BTreeSet::from([b]));
+        assert_eq!(published(std::iter::once(&state)), BTreeSet::from([b]));
         assert_eq!(state.get("phase"), Some("ready"));
     }
 
@@ -112,7 +112,7 @@ mod tests {
         state.set("removed.", "00");
         state.set("removed.n.1", "0".repeat(32));
         state.set("removed.n1", "zz");
-        assert_eq!(told(std::iter::once(&state)), BTreeSet::new());
+        assert_eq!(published(std::iter::once(&state)), BTreeSet::new());
     }
 
     #[test]

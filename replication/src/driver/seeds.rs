@@ -51,7 +51,7 @@ pub(super) async fn seed_loop(shared: Arc<Shared>) {
             _ = answers.changed() => {}
             _ = links.changed() => {}
             Some(Ok((index, found))) = looking.join_next() => {
-                names[index].take(found);
+                names[index].set_found(found);
                 if index == own {
                     advertise::follow(&shared, &names[own].addresses);
                 } else {
@@ -116,7 +116,7 @@ impl Name {
     }
 
     /// A failed look-up keeps the addresses of the last one.
-    fn take(&mut self, found: Found) {
+    fn set_found(&mut self, found: Found) {
         match found {
             Ok(addresses) => {
                 self.addresses = addresses;

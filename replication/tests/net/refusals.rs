@@ -378,7 +378,7 @@ fn a_message_on_a_lane_that_is_not_its_own_is_refused() {
 #[test]
 fn oversized_digests_and_messages_of_a_newer_version_are_refused() {
     use castor_proto::limits::DIGEST_KEYS_MAX;
-    use castor_proto::rounds::{Asked, Digested, Position};
+    use castor_proto::rounds::{Digested, DigestsWanted, Position};
 
     let world = World::new("blue");
     let mut nodes = world.cluster(2);
@@ -399,7 +399,7 @@ fn oversized_digests_and_messages_of_a_newer_version_are_refused() {
     };
     let round = |asked| PeerMessage::RoundRequest { rpc: 1, asked };
     let states = |count| Digested::States(vec![1; count]);
-    say(round(Asked::States(vec![
+    say(round(DigestsWanted::States(vec![
         castor_proto::ticket::TicketKey(
             [1; 16]
         );

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use castor_loadtest::http::{Answer, Call, CallError};
+use castor_loadtest::http::{Answer, CallError, HttpRequest};
 use http::{Request, Uri, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::{self, SendRequest};
@@ -30,7 +30,7 @@ pub fn base(node: usize) -> String {
 impl Client {
     /// Sends a request to a node. No request is sent twice: one that failed half-way may have had
     /// its effect.
-    pub async fn call(&mut self, node: usize, call: Call) -> Result<Answer, CallError> {
+    pub async fn call(&mut self, node: usize, call: HttpRequest) -> Result<Answer, CallError> {
         let answer = tokio::time::timeout(PATIENCE, self.try_call(node, call)).await;
         let answer = answer.unwrap_or(Err(CallError::Timeout));
         if answer.is_err() {
@@ -39,7 +39,7 @@ impl Client {
         answer
     }
 
-    async fn try_call(&mut self, node: usize, call: Call) -> Result<Answer, CallError> {
+    async fn try_call(&mut self, node: usize, call: HttpRequest) -> Result<Answer, CallError> {
         let broken = |error: hyper::Error| CallError::Broken(error.to_string());
         let mut sender = self.sender(node).await?;
         let answer = sender.send_request(request(call)?).await.map_err(broken)?;
@@ -75,7 +75,7 @@ impl Client {
 }
 
 /// The request on the wire: a path, and what a browser sends besides.
-fn request(call: Call) -> Result<Request<Full<Bytes>>, CallError> {
+fn request(call: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
     let odd = |error: &dyn std::fmt::Display| CallError::Url(format!("{}: {error}", call.url));
     let url: Uri = call.url.parse().map_err(|error| odd(&error))?;
     let path = url.path_and_query().map_or("/", |path| path.as_str());

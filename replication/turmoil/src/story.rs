@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use castor_loadtest::check::{self, Limits};
-use castor_loadtest::history::{Call, Header, Line, Op, Out, Phase};
+use castor_loadtest::history::{Header, Line, Op, Out, Phase, RecordedCall};
 
 use crate::node::{Fault, NODES, name};
 use crate::trace;
@@ -61,7 +61,7 @@ impl Story {
         if ended.is_some() {
             self.free.push(pending.process);
         }
-        let line = Line::Call(Call {
+        let line = Line::Call(RecordedCall {
             process: pending.process,
             at: name(pending.node),
             op: pending.op,

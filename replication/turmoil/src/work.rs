@@ -6,7 +6,7 @@ use std::rc::Rc;
 use castor_loadtest::cas::validation::{self, Validation};
 use castor_loadtest::cas::{self, TicketAnswer, form};
 use castor_loadtest::history::{Op, Out};
-use castor_loadtest::http::{Answer, Call, CallError};
+use castor_loadtest::http::{Answer, CallError, HttpRequest};
 use castor_proto::delta::Entry;
 use castor_replication::driver::Readiness;
 use http::header;
@@ -213,7 +213,7 @@ impl Caller {
         user: &str,
         password: &str,
     ) -> Result<Answer, CallError> {
-        let page = self.client.call(node, Call::get(url)).await?;
+        let page = self.client.call(node, HttpRequest::get(url)).await?;
         let Some(form) = form::find(&page.text()) else {
             // A node that does not serve at the moment has no form.
             return Ok(page);
@@ -221,7 +221,7 @@ impl Caller {
         let mut fields = form.hidden;
         fields.push((form.username_field, user.to_owned()));
         fields.push((form.password_field, password.to_owned()));
-        let call = Call::post_form(form::resolve(url, &form.action), &fields);
+        let call = HttpRequest::post_form(form::resolve(url, &form.action), &fields);
         self.client.call(node, call).await
     }
 
@@ -239,7 +239,7 @@ impl Caller {
             service: service.clone(),
         };
         let pending = self.ledger.borrow_mut().story.begin(node, issue);
-        let mut call = Call::get(cas::login_url(&base(node), &service));
+        let mut call = HttpRequest::get(cas::login_url(&base(node), &service));
         let cookie = session.cookie.parse().expect("a cookie");
         call.headers.insert(header::COOKIE, cookie);
         let answer = self.client.call(node, call).await;
@@ -264,7 +264,7 @@ impl Caller {
         let Some(Ticket { id, service }) = ticket else {
             return;
         };
-        let call = Call::get(cas::validate_url(&base(node), &service, &id));
+        let call = HttpRequest::get(cas::validate_url(&base(node), &service, &id));
         let validate = Op::Validate {
             ticket: id,
             service,
@@ -295,7 +295,7 @@ impl Caller {
             session: session.name,
         };
         let pending = self.ledger.borrow_mut().story.begin(node, logout);
-        let mut call = Call::get(format!("{}/logout", base(node)));
+        let mut call = HttpRequest::get(format!("{}/logout", base(node)));
         let cookie = session.cookie.parse().expect("a cookie");
         call.headers.insert(header::COOKIE, cookie);
         let out = match self.client.call(node, call).await {
@@ -308,7 +308,7 @@ impl Caller {
     /// Asks whether a node is ready, as a proxy does.
     async fn probe(&mut self, node: usize) {
         let pending = self.ledger.borrow_mut().story.begin(node, Op::Probe);
-        let call = Call::get(format!("{}/actuator/health/readiness", base(node)));
+        let call = HttpRequest::get(format!("{}/actuator/health/readiness", base(node)));
         let out = match self.client.call(node, call).await {
             Ok(answer) if answer.status.is_success() => Out::Ok(String::new()),
             Ok(answer) => Out::Fail(answer.status.as_u16().to_string()),

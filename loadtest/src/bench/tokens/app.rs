@@ -3,7 +3,7 @@
 use http::{HeaderValue, header};
 use serde_json::{Value, json};
 
-use crate::http::{Answer, Call, encode};
+use crate::http::{Answer, HttpRequest, encode};
 
 const REDIRECT_URI: &str = "http://127.0.0.1/castor-loadtest/tokens";
 const SECRET: &str = "OnlyForThisMeasurement4711";
@@ -61,14 +61,14 @@ impl App {
         code.map(str::to_owned)
     }
 
-    fn post(self, url: String, fields: &[(&str, &str)]) -> Call {
+    fn post(self, url: String, fields: &[(&str, &str)]) -> HttpRequest {
         let own = [("client_id", self.client_id), ("client_secret", SECRET)];
         let fields = own.iter().chain(fields);
         let fields = fields.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Call::post_form(url, &fields.collect::<Vec<_>>())
+        HttpRequest::post_form(url, &fields.collect::<Vec<_>>())
     }
 
-    pub(super) fn exchange(self, base: &str, code: &str) -> Call {
+    pub(super) fn exchange(self, base: &str, code: &str) -> HttpRequest {
         let url = format!("{base}/oidc/oidcAccessToken");
         let fields = [
             ("grant_type", "authorization_code"),
@@ -78,12 +78,12 @@ impl App {
         self.post(url, &fields)
     }
 
-    pub(super) fn introspection(self, base: &str, token: &str) -> Call {
+    pub(super) fn introspection(self, base: &str, token: &str) -> HttpRequest {
         self.post(format!("{base}/oidc/introspect"), &[("token", token)])
     }
 
-    pub(super) fn userinfo(base: &str, token: &str) -> Call {
-        let mut call = Call::get(format!("{base}/oidc/oidcProfile"));
+    pub(super) fn userinfo(base: &str, token: &str) -> HttpRequest {
+        let mut call = HttpRequest::get(format!("{base}/oidc/oidcProfile"));
         if let Ok(value) = HeaderValue::try_from(format!("Bearer {token}")) {
             call.headers.insert(header::AUTHORIZATION, value);
         }

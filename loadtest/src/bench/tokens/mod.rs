@@ -26,11 +26,11 @@ use super::demo::Demo;
 use super::folder::Own;
 use super::stand_in::StandIns;
 use super::usage::{self, Group};
-use super::{Wanted, compare, ended, want};
+use super::{Goal, compare, ended, want};
 use crate::cas;
 use crate::clock;
 use crate::environment::Environment;
-use crate::http::{Answer, Call};
+use crate::http::{Answer, HttpRequest};
 use crate::judge::{self, Mistake, Tally};
 use crate::lab::Lab;
 use crate::person::Person;
@@ -196,7 +196,7 @@ impl Bench<'_> {
         let node = Group::new("node", [first.pid]);
         let userinfo = App::userinfo(&first.url, &token);
         let introspection = App::RSA.introspection(&first.url, &token);
-        let constant = Call::get(format!("{bare_url}/login"));
+        let constant = HttpRequest::get(format!("{bare_url}/login"));
         let progress = Progress::new("turns", turns);
         for _ in 0..turns {
             if self.lab.stop.is_set() {
@@ -242,21 +242,21 @@ impl Bench<'_> {
     }
 
     /// Tickets that wait for their validation at another node.
-    async fn validations(&mut self) -> Vec<Call> {
+    async fn validations(&mut self) -> Vec<HttpRequest> {
         let mut calls = Vec::new();
         for index in 0..self.count {
             let (service, at) = (self.lab.service(index), self.url(index).to_owned());
             let answer = self.person.ticket(&at, &service).await;
             if let Some(ticket) = judge::ticket(&mut self.tally, answer) {
                 let url = cas::validate_url(self.url(index + 1), &service, &ticket);
-                calls.push(Call::get(url));
+                calls.push(HttpRequest::get(url));
             }
         }
         calls
     }
 
     /// Codes that wait for their exchange at another node.
-    async fn exchanges(&mut self, app: App) -> anyhow::Result<Vec<Call>> {
+    async fn exchanges(&mut self, app: App) -> anyhow::Result<Vec<HttpRequest>> {
         let mut calls = Vec::new();
         for index in 0..self.count {
             let code = self.code(app, index).await?;
@@ -266,7 +266,7 @@ impl Bench<'_> {
     }
 
     async fn code(&mut self, app: App, index: u64) -> anyhow::Result<String> {
-        let call = Call::get(app.request(self.url(index)));
+        let call = HttpRequest::get(app.request(self.url(index)));
         let answer = self.person.call(call).await?;
         let code = answer.location().and_then(App::code_in);
         code.with_context(|| format!("status {} without a code", answer.status))
@@ -280,7 +280,7 @@ impl Bench<'_> {
     }
 
     /// Sends these requests, and returns the processor time that the nodes needed. Every answer must contain a text.
-    async fn cost(&mut self, calls: Vec<Call>, right: &str) -> Duration {
+    async fn cost(&mut self, calls: Vec<HttpRequest>, right: &str) -> Duration {
         let before = self.nodes.spent();
         let (mut calls, mut under_way) = (calls.into_iter(), JoinSet::new());
         loop {
@@ -379,7 +379,7 @@ fn describe(run: &mut Run, costs: &Costs, signature: Duration) {
         ("exchange_with_p256", costs.p256, validation, QUICK),
     ] {
         compare(run, (name, "µs"), micros(cost), micros(cost) / beside);
-        want(run, name, micros(cost) / beside, Wanted::AtMost(most));
+        want(run, name, micros(cost) / beside, Goal::AtMost(most));
     }
     let bare = micros(costs.bare);
     run.figure("bare_handler", bare.round(), "µs");
@@ -388,6 +388,6 @@ fn describe(run: &mut Run, costs: &Costs, signature: Duration) {
         ("introspection", costs.introspection),
     ] {
         compare(run, (name, "µs"), micros(cost), bare / micros(cost));
-        want(run, name, bare / micros(cost), Wanted::AtLeast(OF_BARE));
+        want(run, name, bare / micros(cost), Goal::AtLeast(OF_BARE));
     }
 }

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use tokio::task::JoinSet;
 
 use crate::bench::load::target::path_of;
-use crate::http::{Call, Client};
+use crate::http::{Client, HttpRequest};
 
 const CONNECTIONS: u64 = 32;
 /// Requests in all. The kernel counts processor time in hundredths of a second, so a few would count as nothing.
@@ -18,7 +18,7 @@ pub(super) const REPEATS: u64 = CONNECTIONS * 400;
 /// When an answer is missing, or does not contain the text `right`.
 pub(super) async fn repeat(
     client: &Client,
-    call: &Call,
+    call: &HttpRequest,
     right: &'static str,
 ) -> anyhow::Result<()> {
     let mut connections = JoinSet::new();
@@ -37,7 +37,7 @@ pub(super) async fn repeat(
     connections.join_all().await.into_iter().collect()
 }
 
-fn bytes_of(call: &Call, host: &str) -> anyhow::Result<Vec<u8>> {
+fn bytes_of(call: &HttpRequest, host: &str) -> anyhow::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let (method, path) = (&call.method, path_of(&call.url));
     write!(bytes, "{method} {path} HTTP/1.1\r\nHost: {host}\r\n")?;

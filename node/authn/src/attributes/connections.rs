@@ -206,7 +206,7 @@ pub(super) enum Connection {
 }
 
 /// The message of a database or its client, without the lines that name their source code.
-pub(super) fn told(error: &sqlx::Error) -> String {
+pub(super) fn database_message(error: &sqlx::Error) -> String {
     match error {
         sqlx::Error::Database(error) => error.message().to_owned(),
         other => other.to_string(),
@@ -289,7 +289,7 @@ impl managed::Manager for Maker {
         let made = self.connect().await;
         made.map_err(|error| {
             self.counters.failures.fetch_add(1, Relaxed);
-            let says = told(&error);
+            let says = database_message(&error);
             // The library reports TLS problems as several kinds of errors.
             let is_of_tls = matches!(error, sqlx::Error::Tls(_)) || says.contains("certificate");
             if self.is_encrypted && is_of_tls {

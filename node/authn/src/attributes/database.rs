@@ -10,7 +10,9 @@ use sqlx::mysql::MySqlRow;
 use sqlx::{AssertSqlSafe, Column as _, Executor as _, Row as _, TypeInfo as _, ValueRef as _};
 use tokio::time::timeout;
 
-use super::connections::{Connection, Connections, Counters, DatabaseAddress, Maker, told};
+use super::connections::{
+    Connection, Connections, Counters, DatabaseAddress, Maker, database_message,
+};
 use super::query::{Dialect, Query};
 use super::{Attributes, merge};
 use crate::ldap::shown;
@@ -126,7 +128,7 @@ impl Database {
         values: &[String],
     ) -> Result<Vec<Attributes>, String> {
         let sql = AssertSqlSafe(self.query.sql.clone());
-        let told = |error: sqlx::Error| told(&error);
+        let told = |error: sqlx::Error| database_message(&error);
         match connection {
             Connection::Postgres(connection) => {
                 // A pooler such as PgBouncer may give each transaction another connection to the database. So the limit for

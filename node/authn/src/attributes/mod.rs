@@ -17,7 +17,7 @@ use moka::future::Cache;
 use prometheus::core::Collector;
 use prometheus::{IntCounterVec, Opts};
 
-use super::in_force::kept;
+use super::in_force::interned;
 use super::ldap::{LdapAuthenticator, renamed};
 pub use super::session_attributes::{ATTRIBUTES_MAX, Attributes, bounded};
 use super::{Authenticator as _, InForce};
@@ -89,7 +89,7 @@ impl Source {
             Kind::Database(_) | Kind::Ldap(_) => settings.cache().map_err(wrong)?,
         };
         Ok(Self {
-            name: kept(&settings.name),
+            name: interned(&settings.name),
             kind,
             attributes,
             merge: settings.merge,

@@ -121,7 +121,7 @@ impl Users {
     }
 
     /// The users whose sessions go on.
-    fn kept(&self) -> impl Iterator<Item = String> {
+    fn users_with_sessions(&self) -> impl Iterator<Item = String> {
         let spoilt = self.spoilt.keys().map(String::as_str);
         let names = self.names().chain(spoilt);
         names.filter(|name| self.keeps(name)).map(str::to_owned)

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use castor_ldap::{Account, Groups, Place, Scope, filter};
+use castor_ldap::{Account, Groups, Scope, SearchBase, filter};
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
@@ -35,8 +35,8 @@ pub(super) fn ids(settings: &config::Directory) -> Vec<String> {
 }
 
 /// Where the directory has its people.
-pub(super) fn place(settings: &config::Directory, filter: filter::Template) -> Place {
-    Place {
+pub(super) fn place(settings: &config::Directory, filter: filter::Template) -> SearchBase {
+    SearchBase {
         bases: settings.base.all().to_vec(),
         scope: match settings.scope {
             config::Scope::Subtree => Scope::Subtree,

@@ -60,7 +60,7 @@ fn patience(changes: usize) -> Duration {
 
 /// How many versions of a document are kept. Of a data key only the latest: keys that the ring has removed wrap the others.
 /// What was fetched can be fetched again.
-fn kept(kind: &str) -> usize {
+fn versions_kept(kind: &str) -> usize {
     match kind {
         DATA_KEY => 1,
         // What somebody removed must not come back.
@@ -632,7 +632,7 @@ impl Documents {
 }
 
 /// A version, for people and programs.
-pub fn told(version: &Version) -> Shown {
+pub fn shown_version(version: &Version) -> Shown {
     let content = version.content();
     let is_secret = is_secret(&version.id().kind);
     let content = content.map(|plain| if is_secret { "(secret)" } else { plain });

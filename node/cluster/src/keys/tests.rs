@@ -3,7 +3,7 @@
 use castor_documents::{Id, Version};
 
 use super::*;
-use crate::documents::{Change, Restore, SAML_KEY, Seen, told};
+use crate::documents::{Change, Restore, SAML_KEY, Seen, shown_version};
 use crate::testing::{Node, Site, until};
 
 fn wanted(key: &str) -> Change {
@@ -52,7 +52,7 @@ async fn secrets_outlive_their_keys_a_restart_of_all_nodes_and_a_move_to_another
     let shown = format!("{here:?} {there:?} {:?}", wanted("a"));
     assert!(!shown.contains("PRIVATE"), "{shown}");
     let saved = here.unwrap().versions.remove(0);
-    assert_eq!(told(&saved).content.as_deref(), Some("(secret)"));
+    assert_eq!(shown_version(&saved).content.as_deref(), Some("(secret)"));
     there.unwrap();
     let all = || {
         [&one, &two]

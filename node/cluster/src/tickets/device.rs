@@ -102,7 +102,7 @@ impl Tickets {
                 LookUp::Unreachable => return Err(TicketError::NotNow),
                 _ => continue,
             };
-            if let [right, about] = kept(&found.body.payload)
+            if let [right, about] = stored_texts(&found.body.payload)
                 && let Ok(right) = TicketId::parse(right)
             {
                 let about = about.clone();
@@ -153,7 +153,10 @@ impl Tickets {
     pub async fn answer_of(&self, right: &TicketId) -> Option<Said> {
         let (id, _) = self.beside(LABEL, TicketKind::Pgt, right)?;
         match self.handle.look_up_key(id.key()).await {
-            LookUp::Live(ticket) => kept(&ticket.body.payload).first().cloned().map(Said::Yes),
+            LookUp::Live(ticket) => stored_texts(&ticket.body.payload)
+                .first()
+                .cloned()
+                .map(Said::Yes),
             LookUp::Destroyed => Some(Said::No),
             LookUp::Unknown | LookUp::Expired | LookUp::Idle | LookUp::Unreachable => None,
         }
@@ -185,7 +188,7 @@ impl Tickets {
     }
 }
 
-fn kept(payload: &Payload) -> &[String] {
+fn stored_texts(payload: &Payload) -> &[String] {
     match payload {
         Payload::Pgt(pgt) => &pgt.proxies,
         _ => &[],

@@ -54,7 +54,9 @@ impl Untold {
             told.any(|(other, stamp)| *other == key && *stamp >= used.stamp)
         };
         let services = entry.services.iter();
-        let untold = services.filter(|(key, used)| !told(*key, used)).cloned();
+        let untold = services
+            .filter(|(key, used)| !record_logouts_sent(*key, used))
+            .cloned();
         Self {
             key: entry.key,
             visited: untold.collect(),
@@ -84,7 +86,7 @@ impl Tickets {
         session: TicketKey,
         services: Vec<(ServiceKey, WallMs)>,
     ) -> Result<(), TicketError> {
-        Ok(self.handle.told(session, services).await?)
+        Ok(self.handle.record_logouts_sent(session, services).await?)
     }
 
     /// The applications of a session that have not been told, as far as this node knows.

@@ -46,7 +46,7 @@ impl Tickets {
     ///
     /// # Errors
     /// [`TicketError::NotNow`]: another node may be able to answer.
-    pub async fn take(&self, id: &TicketId) -> Result<Option<Tst>, TicketError> {
+    pub async fn use_state(&self, id: &TicketId) -> Result<Option<Tst>, TicketError> {
         self.take_as(id, "").await
     }
 

@@ -133,7 +133,7 @@ pub(super) fn warnings(tally: &Tally) -> Vec<String> {
         }
         let silences = tally.silences(node);
         for silence in silences.iter().take(SILENCES_TOLD) {
-            says.push(format!("{name} {}", told(tally, node, silence)));
+            says.push(format!("{name} {}", describe_silence(tally, node, silence)));
         }
         if silences.len() > SILENCES_TOLD {
             let more = silences.len() - SILENCES_TOLD;
@@ -166,7 +166,7 @@ pub(super) fn warnings(tally: &Tally) -> Vec<String> {
     says
 }
 
-fn told(tally: &Tally, node: &NodeLines, silence: &Silence) -> String {
+fn describe_silence(tally: &Tally, node: &NodeLines, silence: &Silence) -> String {
     let elsewhere = format!(
         "while the other nodes recorded {}",
         counted(silence.elsewhere, "event", "events")

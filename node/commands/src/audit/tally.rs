@@ -137,7 +137,9 @@ impl Tally {
             return;
         }
         match known {
-            Some(node) => node.take(action, at_ms, usize::try_from(step).unwrap_or(usize::MAX)),
+            Some(node) => {
+                node.count_event(action, at_ms, usize::try_from(step).unwrap_or(usize::MAX))
+            }
             None => self.nodes_more += 1,
         }
         match action.and_then(|at| self.totals.get_mut(at)) {
@@ -227,7 +229,7 @@ impl Tally {
 }
 
 impl NodeLines {
-    fn take(&mut self, action: Option<usize>, at_ms: i64, step: usize) {
+    fn count_event(&mut self, action: Option<usize>, at_ms: i64, step: usize) {
         self.events += 1;
         if let Some(count) = action.and_then(|at| self.counts.get_mut(at)) {
             *count += 1;

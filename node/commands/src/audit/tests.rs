@@ -18,7 +18,7 @@ fn tally(from: &str, to: &str, nodes: &[&str]) -> Tally {
     Tally::new(Interval::parse(from, to).unwrap(), &nodes).unwrap()
 }
 
-fn take(tally: &mut Tally, line: &str) {
+fn feed_line(tally: &mut Tally, line: &str) {
     tally.line(Line::Whole(line.as_bytes()));
 }
 
@@ -99,7 +99,7 @@ fn a_published_table_comes_out_as_it_was_published() {
         tally.totals[at] = per_day * 15;
     }
     for node in ["cas3", "cas1", "cas2"] {
-        take(
+        feed_line(
             &mut tally,
             &line("SESSIONS_LISTED", "2018-10-07T01:00:00Z", node),
         );
@@ -148,7 +148,7 @@ fn what_is_no_event_of_the_interval_is_counted_apart() {
         line("AUTHENTICATION_FAILED", "2018-10-01T12:00:00Z", "No Node"),
         r#"{"level":"INFO","message":"a line of the log"}"#.to_owned(),
     ] {
-        take(&mut tally, &text);
+        feed_line(&mut tally, &text);
     }
     tally.line(Line::TooLong);
     tally.line(Line::Whole(b"\xff\xfe"));
@@ -175,7 +175,7 @@ fn names_from_the_files_are_bounded() {
     for n in 0..100 {
         let node = format!("cas{n}");
         let action = format!("NEW_{n}{}", "X".repeat(10_000));
-        take(&mut tally, &line(&action, "2018-10-01T12:00:00Z", &node));
+        feed_line(&mut tally, &line(&action, "2018-10-01T12:00:00Z", &node));
     }
     assert_eq!((tally.nodes.len(), tally.nodes_more), (64, 36));
     assert_eq!((tally.unknown.len(), tally.unknown_more), (20, 80));
@@ -192,7 +192,7 @@ fn day(silent: impl Fn(&str, i64) -> bool, every_s: i64) -> Vec<String> {
         let when = interval::moment(tally.interval.from_ms + second * 1000);
         for node in ["cas1", "cas2", "cas3"] {
             if !silent(node, second) {
-                take(&mut tally, &line("SERVICE_TICKET_CREATED", &when, node));
+                feed_line(&mut tally, &line("SERVICE_TICKET_CREATED", &when, node));
             }
         }
     }

@@ -85,12 +85,14 @@ impl Exported {
     fn add(&mut self, path: &Path) {
         let shown = harmless(&path.display().to_string());
         match devices(path) {
-            Ok(devices) => devices.iter().for_each(|device| self.take(&shown, device)),
+            Ok(devices) => devices
+                .iter()
+                .for_each(|device| self.add_device(&shown, device)),
             Err(error) => self.refused.push(format!("{shown}: {error:#}")),
         }
     }
 
-    fn take(&mut self, file: &str, device: &Value) {
+    fn add_device(&mut self, file: &str, device: &Value) {
         let is_key = device["credential"].is_object();
         let user = match text(&device["username"]) {
             "" => text(&device["userIdentity"]["name"]),
@@ -274,7 +276,7 @@ mod tests {
         let mut found = Exported::default();
         devices
             .iter()
-            .for_each(|device| found.take("a.json", device));
+            .for_each(|device| found.add_device("a.json", device));
         found
     }
 

@@ -63,7 +63,7 @@ fn last(name: &str) -> &str {
 }
 
 impl Repository {
-    fn take(
+    fn set_field(
         &mut self,
         (kind, number): (Kind, usize),
         field: &str,
@@ -259,7 +259,7 @@ pub(super) fn found(
             Ok(_) if rules.are_unused => {
                 Part::Anyway("merger is NONE, so nobody gets attributes of this repository")
             }
-            Ok(value) => repository.take((kind, number), field, property, value.trim()),
+            Ok(value) => repository.set_field((kind, number), field, property, value.trim()),
             Err(why) => Part::Yours(why),
         };
         if let Part::Set(..) = part {

@@ -6,7 +6,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{Asked, PATH};
+use super::{NodeAndFormat, PATH};
 use crate::client::{Client, encode, read_answer};
 use crate::documents::{self, SERVICES};
 use crate::table::harmless;
@@ -41,7 +41,7 @@ pub(super) struct AddArgs {
     #[arg(long)]
     ask: bool,
     #[command(flatten)]
-    asked: Asked,
+    asked: NodeAndFormat,
 }
 
 #[derive(Debug, Args)]
@@ -51,7 +51,7 @@ pub(super) struct ShowArgs {
     #[command(flatten)]
     words: Words,
     #[command(flatten)]
-    asked: Asked,
+    asked: NodeAndFormat,
 }
 
 #[derive(Debug, Args)]
@@ -183,7 +183,7 @@ fn provider(client: &Client) -> Result<OidcAddresses, Failure> {
 
 /// What `--json` prints.
 #[derive(Serialize)]
-struct Told<'a> {
+struct AddedClient<'a> {
     #[serde(flatten)]
     client: &'a OidcClient,
     #[serde(flatten)]
@@ -201,7 +201,7 @@ fn tell(
 ) -> Done {
     let settings = application.and_then(|one| one.settings(client, provider));
     if json {
-        return print_json(&Told {
+        return print_json(&AddedClient {
             client,
             provider,
             settings,

@@ -29,7 +29,7 @@ pub(super) struct OidcArgs {
 }
 
 #[derive(Debug, Args)]
-struct Asked {
+struct NodeAndFormat {
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -71,7 +71,7 @@ enum Algorithm {
 enum KeysCommand {
     /// Lists the keys.
     #[command(after_help = "Example:\n  castor oidc keys list --json")]
-    List(Asked),
+    List(NodeAndFormat),
     /// Makes a key. The first one signs at once; a further one is published until you activate it.
     #[command(
         after_help = "Examples:\n  castor oidc keys init\n  castor oidc keys init --algorithm es256"
@@ -81,7 +81,7 @@ enum KeysCommand {
         #[arg(long, value_enum, default_value = "rs256")]
         algorithm: Algorithm,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Takes over the keys of an Apereo CAS installation with their names, so that no application notices.
     #[command(after_help = "Example:\n  castor oidc keys import /etc/cas/config/keystore.jwks")]
@@ -89,7 +89,7 @@ enum KeysCommand {
         /// The file that `cas.authn.oidc.jwks.file-system.jwks-file` names.
         file: PathBuf,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Signs with another key from now on, on all nodes.
     #[command(
@@ -101,7 +101,7 @@ enum KeysCommand {
         #[arg(allow_hyphen_values = true)]
         kid: String,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Removes a key that does not sign any more.
     #[command(
@@ -112,7 +112,7 @@ enum KeysCommand {
         #[arg(allow_hyphen_values = true)]
         kid: String,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
 }
 
@@ -149,12 +149,12 @@ fn make(algorithm: Algorithm) -> anyhow::Result<Zeroizing<String>> {
     Ok(key?.serialize_pem().into())
 }
 
-fn post(asked: &Asked, path: &str, body: &Value) -> Result<Value, Failure> {
+fn post(asked: &NodeAndFormat, path: &str, body: &Value) -> Result<Value, Failure> {
     let client = Client::new(&asked.node)?;
     Ok(client.post_json(&format!("{PATH}{path}"), body)?)
 }
 
-fn change(asked: &Asked, path: &str, kid: &str) -> Done {
+fn change(asked: &NodeAndFormat, path: &str, kid: &str) -> Done {
     let named = NamedOidcKey {
         kid: kid.to_owned(),
     };
@@ -162,7 +162,7 @@ fn change(asked: &Asked, path: &str, kid: &str) -> Done {
 }
 
 /// The key that signed there signs here, too.
-fn import(file: &std::path::Path, asked: &Asked) -> Done {
+fn import(file: &std::path::Path, asked: &NodeAndFormat) -> Done {
     let shown = || file.display().to_string();
     let text = std::fs::read_to_string(file).map(Zeroizing::new);
     let mut keys = jwk::read_keystore(&text.with_context(shown)?).with_context(shown)?;
@@ -185,7 +185,7 @@ fn import(file: &std::path::Path, asked: &Asked) -> Done {
     tell(asked, &answer)
 }
 
-fn tell(asked: &Asked, answer: &Value) -> Done {
+fn tell(asked: &NodeAndFormat, answer: &Value) -> Done {
     if asked.json {
         return print_json(answer);
     }

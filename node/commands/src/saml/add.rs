@@ -9,7 +9,7 @@ use castor_saml::xml::decode;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::Asked;
+use super::NodeAndFormat;
 use crate::client::{Client, read_answer};
 use crate::documents::{self, SERVICES, Sent};
 use crate::table::harmless;
@@ -32,7 +32,7 @@ pub(super) struct AddArgs {
     #[arg(long, value_delimiter = ',', value_parser = attribute)]
     attributes: Vec<String>,
     #[command(flatten)]
-    asked: Asked,
+    asked: NodeAndFormat,
 }
 
 pub(super) fn run(args: &AddArgs) -> Done {

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::add::{attribute, tell_what_is_missing};
-use super::{Asked, read};
+use super::{NodeAndFormat, read};
 use crate::client::{Client, read_answer};
 use crate::documents::{self, SERVICES, Sent};
 use crate::table::harmless;
@@ -73,7 +73,7 @@ pub(super) struct AddArgs {
     #[arg(long, value_parser = ["BASE32", "BASE64"])]
     encoding: Option<String>,
     #[command(flatten)]
-    asked: Asked,
+    asked: NodeAndFormat,
 }
 
 pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> Done {

@@ -8,7 +8,7 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use serde_json::json;
 
-use super::Asked;
+use super::NodeAndFormat;
 use super::looked_up::LookedUp;
 use super::owners::Unclear;
 use super::shibpid::{Entry, entries};
@@ -58,7 +58,7 @@ pub(super) struct ImportIdsArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    asked: Asked,
+    asked: NodeAndFormat,
 }
 
 /// What a table has.
@@ -226,14 +226,14 @@ impl Found {
         rows.sort_by(|one, other| one.created.cmp(&other.created));
         for entry in rows {
             if !unclear.names.contains(&folded(&entry.person)) {
-                found.take(&entry);
+                found.add_row(&entry);
             }
         }
         Ok(found)
     }
 
     /// Takes a row that is newer than all before.
-    fn take(&mut self, entry: &Entry) {
+    fn add_row(&mut self, entry: &Entry) {
         let mut known = known(entry);
         if known.check().is_err() {
             return;

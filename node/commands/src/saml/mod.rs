@@ -31,7 +31,7 @@ pub(super) struct SamlArgs {
 }
 
 #[derive(Debug, Args)]
-struct Asked {
+struct NodeAndFormat {
     #[command(flatten)]
     node: NodeArgs,
     /// Prints JSON.
@@ -43,7 +43,7 @@ struct Asked {
 enum SamlCommand {
     /// Lists keys and applications, and what is wrong with an application's metadata.
     #[command(after_help = "Example:\n  castor saml list --json")]
-    List(Asked),
+    List(NodeAndFormat),
     /// Connects an application by its metadata, which all nodes then have. Of one that is connected it replaces the metadata.
     #[command(
         after_help = "Examples:\n  castor saml add metadata.xml\n  castor saml add metadata.xml --name Wiki --attributes \
@@ -70,7 +70,7 @@ enum SamlCommand {
         /// The folder.
         folder: PathBuf,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     ImportIds(import_ids::ImportIdsArgs),
 }
@@ -89,7 +89,7 @@ enum KeysCommand {
         #[arg(long, default_value = "3650")]
         days: u32,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Adds a key that exists.
     #[command(after_help = "Example:\n  castor saml keys add idp-signing.key idp-signing.crt")]
@@ -99,7 +99,7 @@ enum KeysCommand {
         /// PEM file with its certificate.
         certificate: PathBuf,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Signs with another key from now on, on all nodes.
     #[command(
@@ -111,7 +111,7 @@ enum KeysCommand {
         /// Id of the key, as `castor saml list` shows it.
         id: String,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
     /// Removes a key that does not sign any more.
     #[command(after_help = "Example:\n  castor saml keys retire 3f2a9c01d2e4b687")]
@@ -119,7 +119,7 @@ enum KeysCommand {
         /// Id of the key, as `castor saml list` shows it.
         id: String,
         #[command(flatten)]
-        asked: Asked,
+        asked: NodeAndFormat,
     },
 }
 
@@ -189,13 +189,13 @@ pub fn make(bits: u32, days: u32) -> Result<(Zeroizing<String>, Zeroizing<String
     Ok((key.into(), certificate.into()))
 }
 
-fn add(asked: &Asked, key: &str, certificate: &str) -> Result<Vec<String>, Failure> {
+fn add(asked: &NodeAndFormat, key: &str, certificate: &str) -> Result<Vec<String>, Failure> {
     let new = json!({ "private_key": key, "certificate": certificate });
     let answer = Client::new(&asked.node)?.post_json("/admin/v1/saml/keys", &new)?;
     tell(asked, &answer, "all nodes have the key")
 }
 
-fn change(asked: &Asked, what: &str, id: &str, says: &str) -> Done {
+fn change(asked: &NodeAndFormat, what: &str, id: &str, says: &str) -> Done {
     let path = format!("/admin/v1/saml/keys/{what}");
     let answer = Client::new(&asked.node)?.post_json(&path, &json!({ "id": id }))?;
     if asked.json {
@@ -206,7 +206,7 @@ fn change(asked: &Asked, what: &str, id: &str, says: &str) -> Done {
 }
 
 /// Returns the ids of the keys in an answer.
-fn tell(asked: &Asked, answer: &Value, says: &str) -> Result<Vec<String>, Failure> {
+fn tell(asked: &NodeAndFormat, answer: &Value, says: &str) -> Result<Vec<String>, Failure> {
     let Changed { keys } = read_answer(answer)?;
     if asked.json {
         print_json(answer)?;
@@ -216,7 +216,7 @@ fn tell(asked: &Asked, answer: &Value, says: &str) -> Result<Vec<String>, Failur
     Ok(keys)
 }
 
-fn import(folder: &Path, asked: &Asked) -> Done {
+fn import(folder: &Path, asked: &NodeAndFormat) -> Done {
     let find = |below: &str, name: &str| {
         let places = [folder.join(name), folder.join(below).join(name)];
         places.into_iter().find(|place| place.is_file())
@@ -273,7 +273,7 @@ fn definitions(application: &Application) -> Option<String> {
     }
 }
 
-fn list(asked: &Asked) -> Done {
+fn list(asked: &NodeAndFormat) -> Done {
     let answer = Client::new(&asked.node)?.get("/admin/v1/saml")?;
     if asked.json {
         return print_json(&answer);

@@ -14,7 +14,7 @@ use crate::client::{Client, NodeArgs};
 use crate::source::SourceArgs;
 use crate::table::{harmless, table};
 use crate::{Done, Failure, print, print_json, say};
-use castor_api::saml::Told;
+use castor_api::saml::SamlTrial;
 use castor_authn::file::FileAuthenticator;
 use castor_config::clock::Clock;
 use castor_config::{self as config, Config};
@@ -52,7 +52,7 @@ pub(super) fn run(args: &FindArgs) -> Done {
     let user = args.user.as_deref();
     let in_file = || {
         let asked = |user| {
-            let in_force = known::in_force(&loaded, true)?;
+            let in_force = at_node::in_force(&loaded, true)?;
             in_users_file(&in_force, user)
         };
         let asked = user.map(asked).transpose()?;
@@ -105,7 +105,7 @@ pub(crate) fn find_provider(
     let clock = Clock::system();
     let snapshot = definitions(config)?;
     let is_covered = snapshot.service_provider(entity_id, &[]).is_ok();
-    let mut told = Told::default();
+    let mut told = SamlTrial::default();
     if let Some((person, _)) = user
         .as_ref()
         .and_then(|user| user.known.as_ref())
@@ -113,7 +113,7 @@ pub(crate) fn find_provider(
     {
         let socket = Some(config.ops.admin_socket.clone());
         let client = Client::new(&NodeArgs::new(socket, PathBuf::new()))?;
-        match known::name_at(&client, entity_id, person) {
+        match at_node::name_at(&client, entity_id, person) {
             Ok(answer) => told = answer,
             Err(error) => say(&format!(
                 "{entity_id} may know {} by another name, which only a running node can tell: {error:#}",
@@ -130,7 +130,7 @@ pub(crate) fn find_provider(
 
 /// The definitions as the node has them; says which are refused.
 fn definitions(config: &Config) -> Result<Snapshot, Failure> {
-    let loaded = known::read(config, None)?;
+    let loaded = at_node::read(config, None)?;
     for problem in &loaded.problems {
         say(&format!("refused: {}", harmless(&problem.to_string())));
     }
@@ -353,11 +353,16 @@ mod tests {
             address: None,
             factors: Config::defaults().unwrap().factors,
         };
-        let found =
-            trial::at_provider(&snapshot, ("urn:mace:wiki", Told::default()), Some(user), 0);
+        let found = trial::at_provider(
+            &snapshot,
+            ("urn:mace:wiki", SamlTrial::default()),
+            Some(user),
+            0,
+        );
         assert!(as_text(&found).contains("Wiki"), "{found:?}");
         assert!(refusal(&found).unwrap().starts_with("lee is refused"));
-        let found = trial::at_provider(&snapshot, ("urn:mace:other", Told::default()), None, 0);
+        let found =
+            trial::at_provider(&snapshot, ("urn:mace:other", SamlTrial::default()), None, 0);
         assert_eq!(refusal(&found).unwrap(), "refused: no definition covers it");
     }
 

@@ -1,7 +1,7 @@
 //! `castor services`: the registered applications.
 
+pub(super) mod at_node;
 pub(super) mod find;
-pub(super) mod known;
 mod mark;
 pub(super) mod metadata;
 mod stored;
@@ -145,7 +145,7 @@ pub(super) fn run(args: &ServicesArgs) -> Done {
 fn list(source: &SourceArgs, socket: Option<PathBuf>, json: bool) -> Done {
     let loaded = config::load(&source.clone().sources())
         .map_err(|error| Failure::Usage(error.to_string()))?;
-    let mut services = known::read(&loaded.config, socket)?;
+    let mut services = at_node::read(&loaded.config, socket)?;
     let problems = std::mem::take(&mut services.problems);
     let snapshot = services.into_snapshot();
     let good: Vec<_> = snapshot
@@ -314,7 +314,8 @@ fn as_text(folder: &Path, examination: &Examination) -> String {
         row.push(shown.clone());
         rows.push(row);
         let findings = |kind: &str, findings: &[Finding]| -> String {
-            let line = |finding: &Finding| format!("{kind}: {shown}: {}\n", told(finding));
+            let line =
+                |finding: &Finding| format!("{kind}: {shown}: {}\n", describe_finding(finding));
             findings.iter().map(line).collect()
         };
         says.push_str(&findings("error", &file.report.errors));
@@ -357,7 +358,7 @@ fn ignored(folder: &Path, examination: &Examination) -> String {
     says
 }
 
-fn told(finding: &Finding) -> String {
+fn describe_finding(finding: &Finding) -> String {
     if finding.line == 0 {
         finding.says.clone()
     } else {

@@ -1,6 +1,6 @@
 //! What all nodes have alike beyond the plan: settings, users, definitions, keys, and other files in their folder.
 //!
-//! A running node gives it out ([`export`]), and the folder of a setup takes it over ([`take`]). Each archive then has it, so
+//! A running node gives it out ([`export`]), and the folder of a setup takes it over ([`take_over`]). Each archive then has it, so
 //! that a node that is added or replaced is like the others. Does not: carry what belongs to one node, such as its
 //! addresses and certificates.
 
@@ -244,7 +244,7 @@ fn paths(item: &Item, found: &mut Vec<String>) {
 ///
 /// # Errors
 /// When it comes from another cluster, or cannot be read or written.
-pub(super) fn take(
+pub(super) fn take_over(
     common: &Common,
     dir: &Path,
     name: &str,

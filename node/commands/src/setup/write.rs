@@ -106,7 +106,7 @@ impl Folder<'_> {
         from: Option<&Common>,
     ) -> anyhow::Result<Written> {
         make_folder(self.dir)?;
-        let mut notes = from.map_or(Ok(Vec::new()), |common| self.take(common))?;
+        let mut notes = from.map_or(Ok(Vec::new()), |common| self.take_over(common))?;
         let mut made = self.secrets()?;
         notes.extend(self.services(&mut made)?);
         let settings = self.dir.join(common::SETTINGS);
@@ -142,7 +142,7 @@ impl Folder<'_> {
     }
 
     /// Takes over what a running node gave out.
-    fn take(&self, common: &Common) -> anyhow::Result<Vec<String>> {
+    fn take_over(&self, common: &Common) -> anyhow::Result<Vec<String>> {
         let mut nodes = self.plan.nodes.iter();
         let node = nodes.find(|(name, _)| name.as_str() == common.node);
         // One that has left the plan had the same settings of the plan as any other.
@@ -150,7 +150,7 @@ impl Folder<'_> {
             return Ok(Vec::new());
         };
         let planned = configuration(self.plan, name, *address).render()?;
-        common::take(common, self.dir, &self.plan.name, &planned)
+        common::take_over(common, self.dir, &self.plan.name, &planned)
     }
 
     fn host(&self, name: &str, address: IpAddr, bytes: &[u8]) -> anyhow::Result<Host> {

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::super::nginx::UPSTREAM_HEADER;
 use super::Setup;
-use super::sessions::Visit;
+use super::sessions::SignedInPerson;
 use castor_config::clock;
 use castor_config::percent::encode;
 
@@ -20,7 +20,7 @@ const TICKET_MAX: usize = 256;
 
 /// Why a person is not let in.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Refused {
+pub(super) enum SignInFailure {
     /// Castor refused the ticket, with this code.
     Code(String),
     /// A message of SAML does not count.
@@ -56,9 +56,13 @@ struct Failure {
 }
 
 /// Validates `ticket` for `service` at the front door.
-pub(super) async fn validate(setup: &Setup, service: &str, ticket: &str) -> Result<Visit, Refused> {
+pub(super) async fn validate(
+    setup: &Setup,
+    service: &str,
+    ticket: &str,
+) -> Result<SignedInPerson, SignInFailure> {
     if ticket.len() > TICKET_MAX {
-        return Err(Refused::Code("INVALID_TICKET".to_owned()));
+        return Err(SignInFailure::Code("INVALID_TICKET".to_owned()));
     }
     let url = format!(
         "{}/p3/serviceValidate?format=JSON&service={}&ticket={}",
@@ -71,17 +75,21 @@ pub(super) async fn validate(setup: &Setup, service: &str, ticket: &str) -> Resu
         .fetch
         .get(&url, VALIDATION_TIME)
         .await
-        .map_err(|error| Refused::NoAnswer(format!("{error:#}")))?;
+        .map_err(|error| SignInFailure::NoAnswer(format!("{error:#}")))?;
     let millis = clock::monotonic().duration_since(started).as_secs_f64() * 1000.0;
     if answer.status != 200 {
-        return Err(Refused::NoAnswer(format!("status {}", answer.status)));
+        return Err(SignInFailure::NoAnswer(format!("status {}", answer.status)));
     }
     let document: Document = serde_json::from_slice(&answer.body)
-        .map_err(|error| Refused::NoAnswer(error.to_string()))?;
+        .map_err(|error| SignInFailure::NoAnswer(error.to_string()))?;
     let success = match (document.response.success, document.response.failure) {
         (Some(success), None) => success,
-        (None, Some(failure)) => return Err(Refused::Code(failure.code)),
-        _ => return Err(Refused::NoAnswer("neither success nor failure".to_owned())),
+        (None, Some(failure)) => return Err(SignInFailure::Code(failure.code)),
+        _ => {
+            return Err(SignInFailure::NoAnswer(
+                "neither success nor failure".to_owned(),
+            ));
+        }
     };
     let upstream = answer
         .headers
@@ -96,10 +104,10 @@ fn visit(
     success: Success,
     upstream: Option<&str>,
     millis: f64,
-) -> Visit {
+) -> SignedInPerson {
     let tag = issuer_tag(ticket).to_owned();
     let fresh = success.attributes.get("isFromNewLogin");
-    Visit {
+    SignedInPerson {
         user: success.user,
         service: service.to_owned(),
         ticket: mask(ticket),

@@ -30,10 +30,10 @@ use super::fetch::Fetch;
 use castor_config::Listen;
 use castor_config::clock::{Clock, Rng};
 use castor_ops::server::{self, Limits, Options, Running, ServerMetrics};
-use client::Refused;
+use client::SignInFailure;
 use pages::Pages;
 use saml::Partner;
-use sessions::{Sessions, Visit};
+use sessions::{Sessions, SignedInPerson};
 
 pub(super) use castor_config::percent::encode;
 pub(super) use saml::{credential, metadata};
@@ -126,7 +126,7 @@ struct Link {
     url: String,
 }
 
-type App = State<Arc<Application<Visit>>>;
+type App = State<Arc<Application<SignedInPerson>>>;
 
 /// The address of the application on `port`.
 pub(super) fn url(port: u16) -> String {
@@ -207,12 +207,12 @@ impl<V: Clone> Application<V> {
     }
 
     /// The page of somebody who is not let in.
-    fn problem(&self, refused: &Refused) -> Response {
+    fn problem(&self, refused: &SignInFailure) -> Response {
         self.pages.problem(&self.identity, &self.others, refused)
     }
 }
 
-fn router(application: Application<Visit>) -> Router {
+fn router(application: Application<SignedInPerson>) -> Router {
     let mut router = Router::new()
         .route("/", get(home).post(logout_request))
         .route("/again", get(again))
@@ -286,7 +286,7 @@ async fn again(State(app): App) -> Response {
     to_login(&app, &app.url)
 }
 
-fn to_login(app: &Application<Visit>, service: &str) -> Response {
+fn to_login(app: &Application<SignedInPerson>, service: &str) -> Response {
     let service = encode(service);
     found(&format!("{}/login?service={service}", app.setup.front))
 }
@@ -298,7 +298,7 @@ fn found(location: &str) -> Response {
     }
 }
 
-async fn accept_ticket(app: &Application<Visit>, service: &str, ticket: &str) -> Response {
+async fn accept_ticket(app: &Application<SignedInPerson>, service: &str, ticket: &str) -> Response {
     match client::validate(&app.setup, service, ticket).await {
         // The ticket leaves the address bar; it is used up anyway.
         Ok(visit) => app.let_in(ticket, visit, service),

@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::super::fetch::Target;
-use super::client::Refused;
+use super::client::SignInFailure;
 use super::sessions::Sessions;
 use super::{Application, encode, found};
 use castor_web::paths::{LOGOUT, OIDC_DISCOVERY};
@@ -71,7 +71,7 @@ struct Tokens {
 
 /// A request for a sign-in that has no answer yet.
 #[derive(Clone)]
-struct Asked {
+struct PendingSignIn {
     state: String,
     nonce: String,
     verifier: String,
@@ -81,13 +81,13 @@ struct Asked {
 pub(super) struct Client {
     app: Application<Member>,
     /// Each browser has its own, so that nobody can bring a code of somebody else.
-    asked: Sessions<Asked>,
+    asked: Sessions<PendingSignIn>,
 }
 
 type App = State<Arc<Client>>;
 
-fn refused(says: impl Display) -> Refused {
-    Refused::Message(says.to_string())
+fn refused(says: impl Display) -> SignInFailure {
+    SignInFailure::Message(says.to_string())
 }
 
 /// The claims as text.
@@ -135,7 +135,7 @@ impl Client {
         url: &str,
         bearer: Option<&str>,
         fields: Option<&[(&str, &str)]>,
-    ) -> Result<T, Refused> {
+    ) -> Result<T, SignInFailure> {
         let mut headers = HeaderMap::new();
         if let Some(token) = bearer {
             let value = HeaderValue::try_from(format!("Bearer {token}")).map_err(refused)?;
@@ -156,7 +156,7 @@ impl Client {
         let answer = fetch
             .call(method, &target, headers, body, ANSWER_TIME)
             .await;
-        let answer = answer.map_err(|error| Refused::NoAnswer(format!("{error:#}")))?;
+        let answer = answer.map_err(|error| SignInFailure::NoAnswer(format!("{error:#}")))?;
         if answer.status.is_client_error() {
             let error: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
             let code = error["error"].as_str().unwrap_or("no reason given");
@@ -164,12 +164,12 @@ impl Client {
         }
         serde_json::from_slice(&answer.body).map_err(|_| {
             // The parser's message could have a part of a token.
-            Refused::NoAnswer(format!("{url} says {}", answer.status))
+            SignInFailure::NoAnswer(format!("{url} says {}", answer.status))
         })
     }
 
     /// What Castor says about itself.
-    async fn provider(&self) -> Result<OidcAddresses, Refused> {
+    async fn provider(&self) -> Result<OidcAddresses, SignInFailure> {
         let front = &self.app.setup.front;
         let [discovery, ..] = OIDC_DISCOVERY;
         let url = format!("{front}{discovery}");
@@ -182,9 +182,9 @@ impl Client {
     }
 
     /// Sends the browser to Castor.
-    async fn ask_to_sign_in(&self) -> Result<Response, Refused> {
+    async fn ask_to_sign_in(&self) -> Result<Response, SignInFailure> {
         let provider = self.provider().await?;
-        let asked = Asked {
+        let asked = PendingSignIn {
             state: self.random(),
             nonce: self.random(),
             verifier: self.random(),
@@ -206,7 +206,11 @@ impl Client {
     }
 
     /// The person behind the code that a browser brings.
-    async fn accept(&self, came: &Came, asked: Option<Asked>) -> Result<Member, Refused> {
+    async fn accept(
+        &self,
+        came: &Came,
+        asked: Option<PendingSignIn>,
+    ) -> Result<Member, SignInFailure> {
         let asked = asked.filter(|asked| came.state.as_ref() == Some(&asked.state));
         let asked = asked.ok_or_else(|| refused("this browser has not asked for it"))?;
         let provider = self.provider().await?;
@@ -235,7 +239,7 @@ impl Client {
         &self,
         provider: &OidcAddresses,
         grant: &[(&str, &str)],
-    ) -> Result<Tokens, Refused> {
+    ) -> Result<Tokens, SignInFailure> {
         let own = [("client_id", CLIENT_ID), ("client_secret", CLIENT_SECRET)];
         let fields = [grant, &own].concat();
         self.ask(&provider.token_endpoint, None, Some(&fields))
@@ -248,7 +252,7 @@ impl Client {
         provider: &OidcAddresses,
         token: &str,
         kind: Kind,
-    ) -> Result<ClaimsSet, Refused> {
+    ) -> Result<ClaimsSet, SignInFailure> {
         let keys: Value = self.ask(&provider.jwks_uri, None, None).await?;
         let keys = read_set(&keys.to_string()).map_err(refused)?;
         let claims = verify(token, kind, &keys).map_err(refused)?;
@@ -275,7 +279,7 @@ impl Client {
         provider: &OidcAddresses,
         tokens: Tokens,
         nonce: Option<&str>,
-    ) -> Result<Member, Refused> {
+    ) -> Result<Member, SignInFailure> {
         let claims = self
             .verify(provider, &tokens.id_token, Kind::IdToken)
             .await?;
@@ -307,7 +311,7 @@ impl Client {
     }
 
     /// The same person with other tokens.
-    async fn renew(&self, member: &Member) -> Result<Member, Refused> {
+    async fn renew(&self, member: &Member) -> Result<Member, SignInFailure> {
         let token = member.tokens.refresh_token.as_deref();
         let token = token.ok_or_else(|| refused("there is no refresh token"))?;
         let provider = self.provider().await?;
@@ -326,7 +330,7 @@ impl Client {
     }
 
     /// Ends the sessions that a logout token means.
-    async fn end(&self, token: &str) -> Result<(), Refused> {
+    async fn end(&self, token: &str) -> Result<(), SignInFailure> {
         let provider = self.provider().await?;
         let claims = self.verify(&provider, token, Kind::LogoutToken).await?;
         let event = claims
@@ -348,7 +352,7 @@ impl Client {
         Ok(())
     }
 
-    fn let_in(&self, member: Result<Member, Refused>) -> Response {
+    fn let_in(&self, member: Result<Member, SignInFailure>) -> Response {
         match member {
             Ok(member) => {
                 let session = member.session.clone().unwrap_or_default();

@@ -6,10 +6,10 @@ use axum::response::{Html, IntoResponse, Response};
 use http::StatusCode;
 use minijinja::{Environment, context};
 
-use super::client::Refused;
+use super::client::SignInFailure;
 use super::oidc::Member;
 use super::saml::Person;
-use super::sessions::Visit;
+use super::sessions::SignedInPerson;
 use super::{Identity, Link};
 
 fn to(value: &impl serde::Serialize) -> minijinja::Value {
@@ -43,7 +43,7 @@ impl Pages {
     }
 
     /// The page of somebody who is signed in.
-    pub(super) fn home(&self, app: &Identity, others: &[Link], visit: &Visit) -> Response {
+    pub(super) fn home(&self, app: &Identity, others: &[Link], visit: &SignedInPerson) -> Response {
         let greeting = greeting(&visit.attributes, &visit.user);
         self.render(
             StatusCode::OK,
@@ -53,7 +53,7 @@ impl Pages {
     }
 
     /// The page of somebody who has shown a second factor.
-    pub(super) fn secret(&self, app: &Identity, visit: &Visit) -> Response {
+    pub(super) fn secret(&self, app: &Identity, visit: &SignedInPerson) -> Response {
         let greeting = greeting(&visit.attributes, &visit.user);
         self.render(
             StatusCode::OK,
@@ -96,9 +96,14 @@ impl Pages {
     }
 
     /// The page of somebody who is not let in.
-    pub(super) fn problem(&self, app: &Identity, others: &[Link], refused: &Refused) -> Response {
+    pub(super) fn problem(
+        &self,
+        app: &Identity,
+        others: &[Link],
+        refused: &SignInFailure,
+    ) -> Response {
         let (status, heading, text) = match refused {
-            Refused::Code(code) => (
+            SignInFailure::Code(code) => (
                 StatusCode::FORBIDDEN,
                 "This ticket does not open the door",
                 format!(
@@ -106,12 +111,12 @@ impl Pages {
                      a page loaded again brings a used one."
                 ),
             ),
-            Refused::Message(why) => (
+            SignInFailure::Message(why) => (
                 StatusCode::FORBIDDEN,
                 "This message does not count",
                 format!("The application refused it: {why}."),
             ),
-            Refused::NoAnswer(why) => (
+            SignInFailure::NoAnswer(why) => (
                 StatusCode::BAD_GATEWAY,
                 "Castor cannot be asked right now",
                 format!("There was no usable answer: {why}."),

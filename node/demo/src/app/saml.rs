@@ -32,7 +32,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::super::web_ca::WebCa;
-use super::client::Refused;
+use super::client::SignInFailure;
 use super::{Application, found, url};
 use castor_web::paths::{LOGOUT, SAML_METADATA};
 
@@ -89,8 +89,8 @@ pub(super) struct Partner {
 
 type App = State<Arc<Partner>>;
 
-fn refused(says: impl Display) -> Refused {
-    Refused::Message(says.to_string())
+fn refused(says: impl Display) -> SignInFailure {
+    SignInFailure::Message(says.to_string())
 }
 
 impl Partner {
@@ -116,15 +116,18 @@ impl Partner {
     }
 
     /// What Castor says about itself, over verified HTTPS.
-    async fn provider(&self) -> Result<IdentityProvider, Refused> {
+    async fn provider(&self) -> Result<IdentityProvider, SignInFailure> {
         let url = format!("{}{SAML_METADATA}", self.app.setup.front);
         let answer = self.app.setup.fetch.get(&url, METADATA_TIME).await;
-        let answer = answer.map_err(|error| Refused::NoAnswer(format!("{error:#}")))?;
+        let answer = answer.map_err(|error| SignInFailure::NoAnswer(format!("{error:#}")))?;
         if answer.status != 200 {
-            return Err(Refused::NoAnswer(format!("{url} says {}", answer.status)));
+            return Err(SignInFailure::NoAnswer(format!(
+                "{url} says {}",
+                answer.status
+            )));
         }
         IdentityProvider::read(&answer.body, self.now())
-            .map_err(|error| Refused::NoAnswer(error.to_string()))
+            .map_err(|error| SignInFailure::NoAnswer(error.to_string()))
     }
 
     /// The header of a message to `destination`.
@@ -162,13 +165,13 @@ impl Partner {
         kind: Kind,
         text: &str,
         state: Option<&str>,
-    ) -> Result<Response, Refused> {
+    ) -> Result<Response, SignInFailure> {
         let credential = &self.app.setup.credential;
         let url = binding::redirect::url(to, kind, text, state, Some(credential));
         url.map(|url| found(&url)).map_err(refused)
     }
 
-    async fn ask_to_sign_in(&self) -> Result<Response, Refused> {
+    async fn ask_to_sign_in(&self) -> Result<Response, SignInFailure> {
         let provider = self.provider().await?;
         let to = by_redirect(&provider.sign_on_services)?;
         let request = AuthnRequest {
@@ -187,7 +190,7 @@ impl Partner {
         self.send(&to.location, Kind::Request, request.write().text(), None)
     }
 
-    async fn ask_to_sign_out(&self, person: &Person) -> Result<Response, Refused> {
+    async fn ask_to_sign_out(&self, person: &Person) -> Result<Response, SignInFailure> {
         let provider = self.provider().await?;
         let to = by_redirect(&provider.logout_services)?;
         let request = LogoutRequest {
@@ -202,7 +205,7 @@ impl Partner {
     }
 
     /// The person in a response to a request for a sign-in.
-    async fn accept(&self, response: &str) -> Result<Person, Refused> {
+    async fn accept(&self, response: &str) -> Result<Person, SignInFailure> {
         let message = binding::post::decode(Kind::Response, response, None).map_err(refused)?;
         let root = read(&message, &Limits::MESSAGE).map_err(refused)?;
         let provider = self.provider().await?;
@@ -228,7 +231,7 @@ impl Partner {
     }
 
     /// Takes a message about the end of a session, from either side.
-    async fn receive(&self, query: &str) -> Result<Response, Refused> {
+    async fn receive(&self, query: &str) -> Result<Response, SignInFailure> {
         let received = binding::redirect::decode(query).map_err(refused)?;
         let provider = self.provider().await?;
         let signature = received.signature.as_ref();
@@ -273,7 +276,7 @@ impl Partner {
     }
 
     /// Whether a message about the end of a session is from Castor, for this address and recent.
-    fn check(&self, provider: &IdentityProvider, header: &Header) -> Result<(), Refused> {
+    fn check(&self, provider: &IdentityProvider, header: &Header) -> Result<(), SignInFailure> {
         let own = format!("{}slo", self.app.url);
         if header.issuer != provider.entity_id {
             return Err(refused(NotAccepted::Issuer));
@@ -287,12 +290,12 @@ impl Partner {
         Ok(())
     }
 
-    fn answer(&self, answer: Result<Response, Refused>) -> Response {
+    fn answer(&self, answer: Result<Response, SignInFailure>) -> Response {
         answer.unwrap_or_else(|refused| self.app.problem(&refused))
     }
 }
 
-fn by_redirect(endpoints: &[Endpoint]) -> Result<&Endpoint, Refused> {
+fn by_redirect(endpoints: &[Endpoint]) -> Result<&Endpoint, SignInFailure> {
     let found = endpoints.iter().find(|one| one.binding == REDIRECT);
     found.ok_or_else(|| refused("Castor's metadata has no address for HTTP-Redirect"))
 }

@@ -16,7 +16,7 @@ const SESSIONS_MAX: usize = 1_000;
 
 /// What is known of a person who came in.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct Visit {
+pub(super) struct SignedInPerson {
     pub(super) user: String,
     /// The address that the ticket was for.
     pub(super) service: String,

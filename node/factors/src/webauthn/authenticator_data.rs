@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use aws_lc_rs::digest::{SHA256, digest};
 
 use super::cbor::Reader;
-use super::{Purpose, Refused, RelyingParty, public_key};
+use super::{Purpose, RelyingParty, WebauthnError, public_key};
 
 const USER_PRESENT: u8 = 1;
 const USER_VERIFIED: u8 = 1 << 2;
@@ -16,7 +16,7 @@ const ATTESTED: u8 = 1 << 6;
 /// Longest credential id in bytes.
 const ID_MAX: usize = 1023;
 
-const MALFORMED: Refused = Refused::Malformed("authenticator data");
+const MALFORMED: WebauthnError = WebauthnError::Malformed("authenticator data");
 
 pub(super) struct AuthenticatorData<'a> {
     rp_id_hash: &'a [u8; 32],
@@ -39,16 +39,16 @@ impl<'a> AuthenticatorData<'a> {
         bytes: &'a [u8],
         purpose: Purpose,
         party: &RelyingParty,
-    ) -> Result<Self, Refused> {
+    ) -> Result<Self, WebauthnError> {
         let data = Self::split(bytes).ok_or(MALFORMED)?;
         if *data.rp_id_hash != *digest(&SHA256, party.id().as_bytes()).as_ref() {
-            return Err(Refused::OtherParty);
+            return Err(WebauthnError::OtherParty);
         }
         if data.flags & USER_PRESENT == 0 {
-            return Err(Refused::NotPresent);
+            return Err(WebauthnError::NotPresent);
         }
         if purpose == Purpose::Passkey && !data.user_verified() {
-            return Err(Refused::NotVerified);
+            return Err(WebauthnError::NotVerified);
         }
         if data.backup_state() && !data.backup_eligible() {
             return Err(MALFORMED);
@@ -81,7 +81,7 @@ impl<'a> AuthenticatorData<'a> {
     }
 
     /// The credential in the answer to a registration. Extensions behind it are ignored: nobody asked for any.
-    pub(super) fn attested(&self) -> Result<Attested<'a>, Refused> {
+    pub(super) fn attested(&self) -> Result<Attested<'a>, WebauthnError> {
         if self.flags & ATTESTED == 0 {
             return Err(MALFORMED);
         }
@@ -93,7 +93,7 @@ impl<'a> AuthenticatorData<'a> {
             return Err(MALFORMED);
         }
         let mut reader = Reader::new(key).map_err(|_| MALFORMED)?;
-        public_key::read(&mut reader).map_err(|_| Refused::UnknownAlgorithm)?;
+        public_key::read(&mut reader).map_err(|_| WebauthnError::UnknownAlgorithm)?;
         let length = key.len() - reader.rest().len();
         let public_key = key.get(..length).ok_or(MALFORMED)?;
         Ok(Attested {

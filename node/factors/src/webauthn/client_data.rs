@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::{Challenge, Refused, RelyingParty};
+use super::{Challenge, RelyingParty, WebauthnError};
 use crate::base64url;
 
 /// Longest part of a foreign origin that an error shows.
@@ -26,24 +26,24 @@ pub(super) fn check(
     kind: &str,
     challenge: &Challenge,
     party: &RelyingParty,
-) -> Result<(), Refused> {
+) -> Result<(), WebauthnError> {
     // The signature covers a byte order mark, but the JSON begins behind it.
     let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
     let data: ClientData =
-        serde_json::from_slice(json).map_err(|_| Refused::Malformed("client data"))?;
+        serde_json::from_slice(json).map_err(|_| WebauthnError::Malformed("client data"))?;
     if data.kind != kind {
-        return Err(Refused::OtherKind);
+        return Err(WebauthnError::OtherKind);
     }
     if data.challenge != base64url::encode(challenge) {
-        return Err(Refused::OtherChallenge);
+        return Err(WebauthnError::OtherChallenge);
     }
     if !party.allows(&data.origin) {
-        return Err(Refused::ForeignOrigin(
+        return Err(WebauthnError::ForeignOrigin(
             data.origin.chars().take(SHOWN_MAX).collect(),
         ));
     }
     if data.cross_origin == Some(true) || data.top_origin.is_some() {
-        return Err(Refused::Embedded);
+        return Err(WebauthnError::Embedded);
     }
     Ok(())
 }
@@ -62,6 +62,6 @@ mod tests {
         );
         let checked = |kind| check(json.as_bytes(), kind, &[0; 32], &party);
         assert_eq!(checked("webauthn.get"), Ok(()));
-        assert_eq!(checked("webauthn.create"), Err(Refused::OtherKind));
+        assert_eq!(checked("webauthn.create"), Err(WebauthnError::OtherKind));
     }
 }

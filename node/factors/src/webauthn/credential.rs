@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::cbor::Reader;
-use super::{Refused, public_key};
+use super::{WebauthnError, public_key};
 use crate::base64url;
 
 /// Longest id, in bytes (WebAuthn Level 3, section 4).
@@ -45,15 +45,15 @@ impl Credential {
     ///
     /// # Errors
     ///
-    /// [`Refused::Malformed`] or [`Refused::UnknownAlgorithm`].
-    pub fn check(&self) -> Result<(), Refused> {
+    /// [`WebauthnError::Malformed`] or [`WebauthnError::UnknownAlgorithm`].
+    pub fn check(&self) -> Result<(), WebauthnError> {
         let id = base64url::decode(&self.id);
         if !id.is_some_and(|id| (1..=ID_MAX).contains(&id.len())) {
-            return Err(Refused::Malformed("id"));
+            return Err(WebauthnError::Malformed("id"));
         }
         let key =
             Reader::new(&self.public_key).and_then(|mut reader| public_key::read(&mut reader));
-        key.map(|_| ()).map_err(|_| Refused::UnknownAlgorithm)
+        key.map(|_| ()).map_err(|_| WebauthnError::UnknownAlgorithm)
     }
 }
 

@@ -64,7 +64,7 @@ pub struct Person<'a> {
 
 /// Why an answer is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum WebauthnError {
     #[error("the answer is longer than {ANSWER_MAX} bytes")]
     TooLong,
     #[error("the {0} of the answer cannot be read; a browser extension may have changed it")]
@@ -98,9 +98,9 @@ fn for_page(options: &Value) -> String {
     options.to_string().replace('<', "\\u003c")
 }
 
-fn read_answer<T: DeserializeOwned>(answer: &str) -> Result<T, Refused> {
+fn read_answer<T: DeserializeOwned>(answer: &str) -> Result<T, WebauthnError> {
     if answer.len() > ANSWER_MAX {
-        return Err(Refused::TooLong);
+        return Err(WebauthnError::TooLong);
     }
-    serde_json::from_str(answer).map_err(|_| Refused::Malformed("JSON"))
+    serde_json::from_str(answer).map_err(|_| WebauthnError::Malformed("JSON"))
 }

@@ -8,7 +8,7 @@ use super::cbor::{Item, Reader, set};
 use super::credential::descriptors;
 use super::public_key::ALGORITHMS;
 use super::{
-    Challenge, Credential, Person, Purpose, Refused, RelyingParty, TIMEOUT_MS, client_data,
+    Challenge, Credential, Person, Purpose, RelyingParty, TIMEOUT_MS, WebauthnError, client_data,
     for_page, read_answer,
 };
 use crate::base64url;
@@ -72,7 +72,7 @@ impl RelyingParty {
         answer: &str,
         purpose: Purpose,
         challenge: &Challenge,
-    ) -> Result<Credential, Refused> {
+    ) -> Result<Credential, WebauthnError> {
         let Answer { response } = read_answer(answer)?;
         client_data::check(&response.client_data, "webauthn.create", challenge, self)?;
         let data = authenticator_data_of(&response.attestation_object)?;
@@ -95,7 +95,7 @@ impl RelyingParty {
 }
 
 /// The authenticator data in an attestation object. The statement beside it is ignored.
-fn authenticator_data_of(attestation_object: &[u8]) -> Result<&[u8], Refused> {
+fn authenticator_data_of(attestation_object: &[u8]) -> Result<&[u8], WebauthnError> {
     let mut data = None;
     let read = Reader::new(attestation_object).and_then(|mut reader| {
         reader.map(|name, value| match (name, value) {
@@ -105,5 +105,5 @@ fn authenticator_data_of(attestation_object: &[u8]) -> Result<&[u8], Refused> {
     });
     read.ok()
         .and(data)
-        .ok_or(Refused::Malformed("attestation object"))
+        .ok_or(WebauthnError::Malformed("attestation object"))
 }

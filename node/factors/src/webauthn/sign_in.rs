@@ -8,7 +8,7 @@ use super::authenticator_data::AuthenticatorData;
 use super::cbor::Reader;
 use super::credential::descriptors;
 use super::{
-    Challenge, Credential, Person, Purpose, Refused, RelyingParty, TIMEOUT_MS, client_data,
+    Challenge, Credential, Person, Purpose, RelyingParty, TIMEOUT_MS, WebauthnError, client_data,
     for_page, public_key, read_answer,
 };
 use crate::base64url;
@@ -40,8 +40,8 @@ impl Assertion {
     ///
     /// # Errors
     ///
-    /// [`Refused::TooLong`] or [`Refused::Malformed`].
-    pub fn read(answer: &str) -> Result<Self, Refused> {
+    /// [`WebauthnError::TooLong`] or [`WebauthnError::Malformed`].
+    pub fn read(answer: &str) -> Result<Self, WebauthnError> {
         read_answer(answer)
     }
 
@@ -96,28 +96,28 @@ impl RelyingParty {
         person: &Person<'_>,
         purpose: Purpose,
         challenge: &Challenge,
-    ) -> Result<Proof, Refused> {
+    ) -> Result<Proof, WebauthnError> {
         let mut credentials = person.credentials.iter();
         let credential = credentials
             .find(|known| known.id == answer.id)
-            .ok_or(Refused::UnknownKey)?;
+            .ok_or(WebauthnError::UnknownKey)?;
         if answer
             .user_handle()
             .is_some_and(|handle| handle != person.handle)
         {
-            return Err(Refused::OtherPerson);
+            return Err(WebauthnError::OtherPerson);
         }
         let response = &answer.response;
         client_data::check(&response.client_data, "webauthn.get", challenge, self)?;
         let data = AuthenticatorData::read(&response.authenticator_data, purpose, self)?;
 
         let mut reader =
-            Reader::new(&credential.public_key).map_err(|_| Refused::UnknownAlgorithm)?;
-        let key = public_key::read(&mut reader).map_err(|_| Refused::UnknownAlgorithm)?;
+            Reader::new(&credential.public_key).map_err(|_| WebauthnError::UnknownAlgorithm)?;
+        let key = public_key::read(&mut reader).map_err(|_| WebauthnError::UnknownAlgorithm)?;
         let hash = digest(&SHA256, &response.client_data);
         let signed = [&response.authenticator_data, hash.as_ref()].concat();
         key.verify_sig(&signed, &response.signature)
-            .map_err(|_| Refused::WrongSignature)?;
+            .map_err(|_| WebauthnError::WrongSignature)?;
 
         let counts = data.sign_count != 0 || credential.sign_count != 0;
         let mut updated = credential.clone();

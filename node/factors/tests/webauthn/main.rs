@@ -9,7 +9,8 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use castor_factors::webauthn::{
-    ANSWER_MAX, Assertion, Challenge, Credential, Person, Proof, Purpose, Refused, RelyingParty,
+    ANSWER_MAX, Assertion, Challenge, Credential, Person, Proof, Purpose, RelyingParty,
+    WebauthnError,
 };
 use key::{ATTESTED, BACKUP_STATE, Key, Signer, USER_PRESENT, USER_VERIFIED};
 use proptest::prelude::*;
@@ -31,12 +32,12 @@ fn person(credentials: &[Credential]) -> Person<'_> {
     }
 }
 
-fn register(key: &Key, purpose: Purpose) -> Result<Credential, Refused> {
+fn register(key: &Key, purpose: Purpose) -> Result<Credential, WebauthnError> {
     let options = party().creation_options(&person(&[]), purpose, CHALLENGE);
     party().register(&key.create(&options), purpose, CHALLENGE)
 }
 
-fn sign_in(key: &Key, credential: &Credential, purpose: Purpose) -> Result<Proof, Refused> {
+fn sign_in(key: &Key, credential: &Credential, purpose: Purpose) -> Result<Proof, WebauthnError> {
     let credentials = std::slice::from_ref(credential);
     let options = party().request_options(credentials, purpose, CHALLENGE);
     let answer = Assertion::read(&key.get(&options))?;
@@ -54,7 +55,7 @@ fn changed(answer: &str, member: &str, change: impl FnOnce(&mut Vec<u8>)) -> Str
 }
 
 /// Changes a key in one way, and returns why its registration and its sign-in are refused.
-fn refused(change: impl Fn(&mut Key), purpose: Purpose) -> (Refused, Refused) {
+fn refused(change: impl Fn(&mut Key), purpose: Purpose) -> (WebauthnError, WebauthnError) {
     let mut key = Key::new(Signer::es256());
     key.flags |= USER_VERIFIED;
     let credential = register(&key, purpose).unwrap();
@@ -127,8 +128,11 @@ fn each_false_statement_of_the_browser_is_refused() {
         assert_eq!(registration, sign_in);
         sign_in
     };
-    assert_eq!(says("type", json!("payment.get")), Refused::OtherKind);
-    assert_eq!(says("challenge", json!("AAAA")), Refused::OtherChallenge);
+    assert_eq!(says("type", json!("payment.get")), WebauthnError::OtherKind);
+    assert_eq!(
+        says("challenge", json!("AAAA")),
+        WebauthnError::OtherChallenge
+    );
     for origin in [
         "https://example.edu",
         "https://sso.example.edu.",
@@ -137,36 +141,42 @@ fn each_false_statement_of_the_browser_is_refused() {
     ] {
         assert_eq!(
             says("origin", json!(origin)),
-            Refused::ForeignOrigin(origin.to_owned())
+            WebauthnError::ForeignOrigin(origin.to_owned())
         );
     }
-    assert_eq!(says("crossOrigin", json!(true)), Refused::Embedded);
+    assert_eq!(says("crossOrigin", json!(true)), WebauthnError::Embedded);
     assert_eq!(
         says("topOrigin", json!("https://sso.example.edu")),
-        Refused::Embedded
+        WebauthnError::Embedded
     );
-    assert_eq!(says("origin", json!(1)), Refused::Malformed("client data"));
+    assert_eq!(
+        says("origin", json!(1)),
+        WebauthnError::Malformed("client data")
+    );
 }
 
 #[test]
 fn each_false_statement_of_the_key_is_refused() {
-    let both = |why: Refused| (why.clone(), why);
+    let both = |why: WebauthnError| (why.clone(), why);
     let passkey = Purpose::Passkey;
     let other_id = |key: &mut Key| key.rp_id = "sso.example.edu".to_owned();
-    assert_eq!(refused(other_id, passkey), both(Refused::OtherParty));
+    assert_eq!(refused(other_id, passkey), both(WebauthnError::OtherParty));
     let untouched = |key: &mut Key| key.flags &= !USER_PRESENT;
-    assert_eq!(refused(untouched, passkey), both(Refused::NotPresent));
+    assert_eq!(refused(untouched, passkey), both(WebauthnError::NotPresent));
     let unverified = |key: &mut Key| key.flags &= !USER_VERIFIED;
-    assert_eq!(refused(unverified, passkey), both(Refused::NotVerified));
+    assert_eq!(
+        refused(unverified, passkey),
+        both(WebauthnError::NotVerified)
+    );
     let copied = |key: &mut Key| key.flags |= BACKUP_STATE;
     assert_eq!(
         refused(copied, passkey),
-        both(Refused::Malformed("authenticator data"))
+        both(WebauthnError::Malformed("authenticator data"))
     );
     let endless = |key: &mut Key| key.id = vec![1; 1024];
     let unknown = (
-        Refused::Malformed("authenticator data"),
-        Refused::UnknownKey,
+        WebauthnError::Malformed("authenticator data"),
+        WebauthnError::UnknownKey,
     );
     assert_eq!(refused(endless, passkey), unknown);
 }
@@ -181,7 +191,7 @@ fn a_registration_without_a_credential_is_refused() {
         bytes[found.unwrap() + 32] &= !ATTESTED;
     });
     let refused = party().register(&answer, Purpose::SecondFactor, CHALLENGE);
-    assert_eq!(refused, Err(Refused::Malformed("authenticator data")));
+    assert_eq!(refused, Err(WebauthnError::Malformed("authenticator data")));
 }
 
 #[test]
@@ -191,7 +201,7 @@ fn only_the_registered_key_of_this_person_signs_in() {
     key.user_handle = Some(b"other".to_vec());
     assert_eq!(
         sign_in(&key, &credential, Purpose::SecondFactor),
-        Err(Refused::OtherPerson)
+        Err(WebauthnError::OtherPerson)
     );
     for same in [Some(HANDLE.to_vec()), Some(Vec::new()), None] {
         key.user_handle = same;
@@ -201,7 +211,7 @@ fn only_the_registered_key_of_this_person_signs_in() {
         let other = Key::new(signer);
         assert_eq!(
             sign_in(&other, &credential, Purpose::SecondFactor),
-            Err(Refused::WrongSignature)
+            Err(WebauthnError::WrongSignature)
         );
     }
 }
@@ -224,9 +234,9 @@ fn the_signature_covers_what_the_browser_and_the_key_say() {
     verify(&answer).unwrap();
     // The same JSON with a blank behind it, and another counter.
     let with_blank = changed(&answer, "clientDataJSON", |bytes| bytes.push(b' '));
-    assert_eq!(verify(&with_blank), Err(Refused::WrongSignature));
+    assert_eq!(verify(&with_blank), Err(WebauthnError::WrongSignature));
     let other_count = changed(&answer, "authenticatorData", |bytes| bytes[36] = 1);
-    assert_eq!(verify(&other_count), Err(Refused::WrongSignature));
+    assert_eq!(verify(&other_count), Err(WebauthnError::WrongSignature));
 }
 
 #[test]
@@ -285,9 +295,12 @@ fn options_are_what_browsers_expect() {
 #[test]
 fn an_endless_answer_is_refused() {
     let answer = " ".repeat(ANSWER_MAX + 1);
-    assert_eq!(Assertion::read(&answer).map(|_| ()), Err(Refused::TooLong));
+    assert_eq!(
+        Assertion::read(&answer).map(|_| ()),
+        Err(WebauthnError::TooLong)
+    );
     let refused = party().register(&answer, Purpose::Passkey, CHALLENGE);
-    assert_eq!(refused, Err(Refused::TooLong));
+    assert_eq!(refused, Err(WebauthnError::TooLong));
 }
 
 proptest! {
@@ -313,7 +326,7 @@ proptest! {
         let mut key = Key::new(Signer::es256());
         key.sign_count = 1;
         let credential = Credential { public_key, ..register(&key, Purpose::SecondFactor).unwrap() };
-        prop_assert_eq!(sign_in(&key, &credential, Purpose::SecondFactor), Err(Refused::UnknownAlgorithm));
+        prop_assert_eq!(sign_in(&key, &credential, Purpose::SecondFactor), Err(WebauthnError::UnknownAlgorithm));
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_ldap::{
-    Account, Directory, Limits, NewPassword, Place, PoolSettings, Scope, Security, Server,
+    Account, Directory, Limits, NewPassword, PoolSettings, Scope, SearchBase, Security, Server,
     Settings, filter,
 };
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -139,7 +139,7 @@ pub(crate) fn settings(at: SocketAddr, security: Security, tls: &Arc<ClientConfi
         tls: Arc::clone(tls),
         limits: Limits::default(),
         account: None,
-        place: Place {
+        place: SearchBase {
             bases: Vec::new(),
             scope: Scope::Subtree,
             filter: filter::Template::parse("(uid={user})").unwrap(),

@@ -8,7 +8,9 @@ use http::{HeaderMap, HeaderValue, header};
 
 use crate::copy::{Validators, WHOLE_MAX};
 use crate::feed::Feed;
-use castor_ops::outbound::{Answer, Call, CallError, Outbound, Patience, Purpose, Reach, Target};
+use castor_ops::outbound::{
+    Answer, CallError, Outbound, OutboundRequest, Patience, Purpose, Reach, Target,
+};
 use castor_saml::metadata::{Error, LENGTH_MAX};
 
 /// A line with 100 kbit/s brings 80 MB in this time. One that brings less than 1 kB/s is as good as dead.
@@ -26,7 +28,7 @@ pub(super) async fn download(
     (feed, url): (&Feed, &str),
     known: &Validators,
 ) -> Result<Answer, String> {
-    let call = Call {
+    let call = OutboundRequest {
         purpose: Purpose::Metadata,
         target: Target::parse(url).map_err(|error| error.to_string())?,
         // A definition may be written by somebody who must not reach the inner network from here.

@@ -9,12 +9,12 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::parameters::{Known, Parameters};
+use crate::parameters::{ParameterLimits, Parameters};
 use crate::redirect_uri::URI_MAX;
 use crate::{ParameterError, Secret};
 
 /// The parameters that count. All others are ignored, among them `display` and `claims_locales`.
-const KNOWN: &Known = &[
+const KNOWN: &ParameterLimits = &[
     ("client_id", CLIENT_ID_MAX),
     ("redirect_uri", URI_MAX),
     ("state", STATE_MAX),

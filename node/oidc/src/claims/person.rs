@@ -119,13 +119,13 @@ impl Names {
         if claim == "address" {
             let whole = self
                 .values("address", attributes)
-                .map(|values| typed("formatted", values));
+                .map(|values| json_value("formatted", values));
             let members = self.select(ADDRESS, attributes);
             let whole = whole.flatten().map(|whole| ("formatted".to_owned(), whole));
             let address: Claims = whole.into_iter().chain(members).collect();
             return (!address.is_empty()).then(|| address.into());
         }
-        typed(claim, self.values(claim, attributes)?)
+        json_value(claim, self.values(claim, attributes)?)
     }
 
     /// The values of the attribute that is set for a claim, has its name, or usually stands for it.
@@ -152,7 +152,7 @@ impl Names {
 }
 
 /// The value in the type that clients expect. Strict ones refuse a text as `email_verified`.
-fn typed(claim: &str, values: &[String]) -> Option<Value> {
+fn json_value(claim: &str, values: &[String]) -> Option<Value> {
     let first = values.first()?;
     let plain = claim.replace('_', "").to_ascii_lowercase();
     let is_standard =

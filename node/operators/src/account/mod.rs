@@ -6,7 +6,7 @@
 //! | `page` | what the page shows |
 //! | [`add`] | adds apps and security keys |
 //! | [`registered`] | renames and removes them |
-//! | [`demand`] | which of them something demands |
+//! | [`needed_factors`] | which of them something demands |
 //! | [`codes`] | makes recovery codes |
 //! | [`applications`] | what applications may learn, and takes it back |
 //! | [`places`] | forgets browsers, and ends sessions elsewhere |
@@ -17,7 +17,7 @@
 mod add;
 mod applications;
 mod codes;
-mod demand;
+mod needed_factors;
 mod page;
 mod places;
 mod registered;

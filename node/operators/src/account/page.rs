@@ -4,7 +4,7 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use super::SignedInRequest;
-use super::demand::{Demand, is_missed};
+use super::needed_factors::{Demand, is_missed};
 use crate::admin::{Filter, Pick, handle_of};
 use castor_cluster::tickets::Offline;
 use castor_services::factors::Factor;

@@ -3,7 +3,7 @@
 use axum::response::Response;
 
 use super::SignedInRequest;
-use super::demand::is_missed;
+use super::needed_factors::is_missed;
 use castor_ops::audit::Action;
 use castor_sso::factors::Record;
 use castor_sso::mail::What;

@@ -21,7 +21,7 @@ const ROOT: &str = "ROOT";
 /// The new level; absent or null to go back to the configured one.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct Wanted {
+pub(super) struct NewLevel {
     configured_level: Option<String>,
 }
 
@@ -50,7 +50,7 @@ pub(super) async fn set(
     State(actuator): State<Actuator>,
     Extension(actor): Extension<Actor>,
     Path(name): Path<String>,
-    Said(wanted): Said<Wanted>,
+    Said(wanted): Said<NewLevel>,
 ) -> Response {
     let (logging, target) = match target(&actuator, &name) {
         Ok(found) => found,

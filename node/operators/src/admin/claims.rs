@@ -15,12 +15,15 @@ use castor_services::oidc::names;
 /// Claims, with commas between them.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct ClaimsQuery {
     names: String,
 }
 
 /// `GET /admin/v1/oidc/claims`
-pub(super) async fn missing(State(admin): State<Admin>, Query(wanted): Query<Wanted>) -> Response {
+pub(super) async fn missing(
+    State(admin): State<Admin>,
+    Query(wanted): Query<ClaimsQuery>,
+) -> Response {
     let claims = wanted.names.split(',').map(str::to_owned).collect();
     match admin.missing_claims(claims).await {
         Ok(missing) => Json(missing).into_response(),

@@ -13,10 +13,10 @@ use super::Admin;
 use super::access::Actor;
 use super::api::refusal;
 use castor_api::documents::{
-    Change as Wanted, Changed, Documents as Answer, Judged, Shown, Versions,
+    Change as ChangeRequest, Changed, Documents as Answer, Judged, Shown, Versions,
 };
 use castor_cluster::documents::{
-    Change, ChangeRefusal, Documents, SERVICE, SETTING, Saved, Seen, told,
+    Change, ChangeRefusal, Documents, SERVICE, SETTING, Saved, Seen, shown_version,
 };
 use castor_ops::audit::Action;
 use castor_services::twins::{self, Single};
@@ -40,7 +40,7 @@ impl Admin {
     }
 
     /// The documents of the cluster, if this node keeps them.
-    pub(crate) fn kept(&self) -> Option<&Documents> {
+    pub(crate) fn cluster_documents(&self) -> Option<&Documents> {
         self.documents.as_ref()
     }
 
@@ -77,7 +77,7 @@ impl Admin {
     fn wanted(
         &self,
         kind: &str,
-        wanted: Vec<Wanted>,
+        wanted: Vec<ChangeRequest>,
     ) -> Result<(Documents, Vec<Change>), Box<Response>> {
         let kind = kind_of(kind).ok_or_else(|| Box::new(unknown()))?;
         let documents = self.documents()?.clone();
@@ -153,8 +153,8 @@ pub(super) fn refused(error: &ChangeRefusal) -> Response {
 fn shown(version: &Version, lost: Option<&Version>) -> Shown {
     Shown {
         key: version.id().key.clone(),
-        overtook: lost.map(|lost| Box::new(told(lost))),
-        ..told(version)
+        overtook: lost.map(|lost| Box::new(shown_version(lost))),
+        ..shown_version(version)
     }
 }
 
@@ -202,11 +202,11 @@ pub(super) async fn history(
 }
 
 /// Reads the changes that a request wants.
-fn changes(kind: &'static str, wanted: Vec<Wanted>) -> Result<Vec<Change>, String> {
+fn changes(kind: &'static str, wanted: Vec<ChangeRequest>) -> Result<Vec<Change>, String> {
     if wanted.len() > CHANGES_MAX {
         return Err(format!("more than {CHANGES_MAX} at once"));
     }
-    let change = |wanted: Wanted| {
+    let change = |wanted: ChangeRequest| {
         let seen = match wanted.seen.as_deref() {
             None => Seen::Any,
             Some("none") => Seen::Nothing,
@@ -226,7 +226,7 @@ pub(super) async fn change(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
     Path(kind): Path<String>,
-    Json(wanted): Json<Vec<Wanted>>,
+    Json(wanted): Json<Vec<ChangeRequest>>,
 ) -> Response {
     let (documents, changes) = match admin.wanted(&kind, wanted) {
         Ok(wanted) => wanted,
@@ -246,7 +246,7 @@ pub(super) async fn change(
 pub(super) async fn preview(
     State(admin): State<Admin>,
     Path(kind): Path<String>,
-    Json(wanted): Json<Vec<Wanted>>,
+    Json(wanted): Json<Vec<ChangeRequest>>,
 ) -> Response {
     let (documents, changes) = match admin.wanted(&kind, wanted) {
         Ok(wanted) => wanted,

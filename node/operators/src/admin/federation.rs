@@ -20,7 +20,7 @@ use super::api::refusal;
 use castor_api::federation::{Copies, CopyQuery, FederationCopy, OwnMetadata};
 use castor_config::{clock, source};
 use castor_metadata::query_url;
-use castor_ops::outbound::{Call, Outbound, Patience, Purpose, Reach, Target};
+use castor_ops::outbound::{Outbound, OutboundRequest, Patience, Purpose, Reach, Target};
 use castor_services::RegisteredService;
 use castor_services::saml::MetadataSource;
 use castor_sso::saml::Saml;
@@ -174,7 +174,7 @@ impl Source {
         let signers = signers.map_err(|error| format!("the federation's certificate: {error}"))?;
         let is_mdq = self.url.contains(ENTITY_ID);
         let url = query_url(&self.url, &id);
-        let call = Call {
+        let call = OutboundRequest {
             purpose: Purpose::Metadata,
             target: Target::parse(&url).map_err(|error| error.to_string())?,
             reach: Reach::Public,

@@ -15,7 +15,7 @@ use super::api::refusal;
 use super::documents::refused;
 use super::sessions::{Filter, LIMIT_MAX, Pick};
 use castor_api::factors::{Lent as Answer, Pass, PassEnded, Waits};
-use castor_api::status::Asked;
+use castor_api::status::BriefStatus;
 use castor_authn::Admission;
 use castor_authn::spelling::folded;
 use castor_cluster::documents::ChangeRefusal;
@@ -219,8 +219,8 @@ impl Admin {
 }
 
 /// `GET /admin/v1/status` for the help desk: which node it is, which each command that changes something says first.
-pub(super) async fn status(State(admin): State<Admin>) -> Json<Asked> {
-    Json(Asked {
+pub(super) async fn status(State(admin): State<Admin>) -> Json<BriefStatus> {
+    Json(BriefStatus {
         node: Some(admin.handle.node().to_string()),
         only: Some(SERVED.to_owned()),
     })

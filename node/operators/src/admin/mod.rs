@@ -369,7 +369,7 @@ impl Admin {
                 post(tokens::import).layer(DefaultBodyLimit::max(factors::BYTES_MAX)),
             )
             .route("/admin/v1/factors/tokens/give", post(tokens::give))
-            .route("/admin/v1/factors/tokens/take", post(tokens::take))
+            .route("/admin/v1/factors/tokens/take", post(tokens::take_away))
             .route("/admin/v1/factors/tokens/remove", post(tokens::remove))
     }
 

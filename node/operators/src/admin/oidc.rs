@@ -64,13 +64,16 @@ pub(super) async fn provider(State(admin): State<Admin>) -> Response {
 /// Selects an application.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct ClientQuery {
     /// Its client id, or the id of its definition.
     id: String,
 }
 
 /// `GET /admin/v1/oidc/client`
-pub(super) async fn client(State(admin): State<Admin>, Query(wanted): Query<Wanted>) -> Response {
+pub(super) async fn client(
+    State(admin): State<Admin>,
+    Query(wanted): Query<ClientQuery>,
+) -> Response {
     let all = admin.oidc_clients();
     let is_wanted =
         |one: &&OidcClient| one.client_id == wanted.id || one.definition.to_string() == wanted.id;

@@ -26,7 +26,7 @@ use castor_authn::spelling::folded;
 use castor_authn::throttle::is_mask;
 use castor_cluster::questions::Questions;
 use castor_config::clock;
-use castor_ops::audit::{Action, Reason, Refused};
+use castor_ops::audit::{Action, Reason, RecentRefusal};
 use castor_services::connect;
 
 /// Refusals in one answer: the default, then the maximum.
@@ -64,7 +64,7 @@ fn words(query: &RefusalQuery, user: Option<String>) -> String {
 }
 
 /// Whether everything but the person fits.
-fn fits(query: &RefusalQuery, refused: &Refused, now: jiff::Timestamp) -> bool {
+fn fits(query: &RefusalQuery, refused: &RecentRefusal, now: jiff::Timestamp) -> bool {
     let age = now.duration_since(refused.when);
     let at = |seconds: u64| SignedDuration::from_secs(i64::try_from(seconds).unwrap_or(i64::MAX));
     let why = &refused.why;
@@ -81,7 +81,7 @@ fn fits(query: &RefusalQuery, refused: &Refused, now: jiff::Timestamp) -> bool {
 }
 
 /// Whether somebody means this refusal, however they write the digits.
-fn is_reference(wanted: &str, refused: &Refused) -> bool {
+fn is_reference(wanted: &str, refused: &RecentRefusal) -> bool {
     let digits = |text: &str| {
         text.chars()
             .filter(char::is_ascii_digit)
@@ -273,7 +273,7 @@ impl Admin {
 
     /// What a search looks through, newest first. Attributes are held back all day, so such responses are shown only to those
     /// who ask about something certain.
-    fn kept_for(&self, query: &RefusalQuery) -> Vec<Arc<Refused>> {
+    fn kept_for(&self, query: &RefusalQuery) -> Vec<Arc<RecentRefusal>> {
         if query.attributes {
             return self.audit.releases();
         }
@@ -298,7 +298,7 @@ impl Admin {
         tickets.collect()
     }
 
-    fn described(&self, refused: &Refused) -> Refusal {
+    fn described(&self, refused: &RecentRefusal) -> Refusal {
         let (event, why) = (&refused.event, &refused.why);
         Refusal {
             when: format!("{:.3}", refused.when),

@@ -15,7 +15,7 @@ use super::Admin;
 use super::access::Actor;
 use super::api::refusal;
 use super::documents::refused;
-use castor_api::saml::{Changed, Key, Report, Told};
+use castor_api::saml::{Changed, Key, Report, SamlTrial};
 use castor_cluster::documents::saml_key::{KeyState, StoredKey};
 use castor_cluster::documents::{Change, Documents, SAML_KEY, Seen};
 use castor_metadata::Unknown;
@@ -29,7 +29,7 @@ pub type SamlReport = Arc<dyn Fn() -> Report + Send + Sync>;
 
 /// Says what a SAML application with this definition would be told of a person; `None` if it would get no response. Blocking.
 pub type SamlTrial = Arc<
-    dyn Fn(&Arc<RegisteredService>, &str, &Principal) -> Result<Option<Told>, Unknown>
+    dyn Fn(&Arc<RegisteredService>, &str, &Principal) -> Result<Option<SamlTrial>, Unknown>
         + Send
         + Sync,
 >;
@@ -236,14 +236,14 @@ impl Admin {
         snapshot: &Snapshot,
         entity_id: &str,
         person: &Principal,
-    ) -> Option<Told> {
+    ) -> Option<SamlTrial> {
         let trial = self.saml_trial.as_ref()?;
         let mut passed_over = Vec::new();
         loop {
             let service = snapshot.service_provider(entity_id, &passed_over).ok()?;
             match trial(service, entity_id, person) {
                 Ok(told) => {
-                    return Some(Told {
+                    return Some(SamlTrial {
                         passed_over,
                         ..told?
                     });

@@ -234,7 +234,7 @@ pub(super) async fn give(
 }
 
 /// `POST /admin/v1/factors/tokens/take`
-pub(super) async fn take(
+pub(super) async fn take_away(
     State(admin): State<Admin>,
     Extension(actor): Extension<Actor>,
     Form(Named { serial, .. }): Form<Named>,

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use super::refusal::Refused;
+use super::refusal::RecentRefusal;
 use super::{Event, NodeAddress};
 
 /// Longest `who` and `what`, in characters: a stranger may have typed them.
@@ -37,7 +37,7 @@ pub(super) fn who(who: &str) -> String {
 /// The event as one line, without the newline. A refusal has some fields more.
 pub(super) fn json(
     event: &Event,
-    refused: Option<&Refused>,
+    refused: Option<&RecentRefusal>,
     fixed: &Fixed,
     when: jiff::Timestamp,
 ) -> String {
@@ -77,7 +77,7 @@ impl Line {
         let _ = serde_json::to_writer(&mut self.0, value);
     }
 
-    fn refusal(&mut self, refused: &Refused) {
+    fn refusal(&mut self, refused: &RecentRefusal) {
         let why = &refused.why;
         // Whoever counts the lines with a reason counts refusals.
         if !why.decisions.is_empty() {

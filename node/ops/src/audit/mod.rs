@@ -32,8 +32,8 @@ use sink::{Home, Sink};
 use writer::Writer;
 
 pub use line::masked;
-pub use recent::{KEPT_MAX, Kept};
-pub use refusal::{Reason, Refused, Why, reference};
+pub use recent::{KEPT_MAX, RecentEvent};
+pub use refusal::{Reason, RecentRefusal, Why, reference};
 
 /// Declares the actions, each with its name in the record.
 macro_rules! actions {
@@ -255,7 +255,7 @@ enum Message {
         action: Action,
         json: String,
         when: jiff::Timestamp,
-        refused: Option<Box<Refused>>,
+        refused: Option<Box<RecentRefusal>>,
     },
     Reopen,
     Flush(SyncSender<()>),
@@ -279,10 +279,10 @@ struct Inner {
     /// One counter per action, in the order of their declaration.
     events: Vec<IntCounter>,
     dropped: IntCounter,
-    recent: Recent<Kept>,
-    refusals: Recent<Refused>,
+    recent: Recent<RecentEvent>,
+    refusals: Recent<RecentRefusal>,
     /// Apart from the refusals, which many sign-ins would replace.
-    releases: Recent<Refused>,
+    releases: Recent<RecentRefusal>,
 }
 
 /// The way to the record; cheap to clone.
@@ -461,7 +461,7 @@ impl Audit {
             counter.inc();
         }
         let when = inner.clock.timestamp();
-        let refused = why.map(|why| Box::new(Refused::new(event, why, when)));
+        let refused = why.map(|why| Box::new(RecentRefusal::new(event, why, when)));
         let message = Message::Line {
             action: event.action,
             json: line::json(event, refused.as_deref(), &inner.fixed, when),
@@ -474,17 +474,17 @@ impl Audit {
     }
 
     /// A copy of the newest events of this node since its start, newest first.
-    pub fn recent(&self) -> Vec<Arc<Kept>> {
+    pub fn recent(&self) -> Vec<Arc<RecentEvent>> {
         self.0.recent.newest_first()
     }
 
     /// The newest refusals of this node since its start, newest first.
-    pub fn refusals(&self) -> Vec<Arc<Refused>> {
+    pub fn refusals(&self) -> Vec<Arc<RecentRefusal>> {
         self.0.refusals.newest_first()
     }
 
     /// The newest SAML responses of this node that have decisions about attributes, newest first.
-    pub fn releases(&self) -> Vec<Arc<Refused>> {
+    pub fn releases(&self) -> Vec<Arc<RecentRefusal>> {
         self.0.releases.newest_first()
     }
 

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::refusal::Refused;
+use super::refusal::RecentRefusal;
 
 /// Number of events that are kept; a new one replaces the oldest. Each has a few hundred bytes, 10
 /// KiB at most.
@@ -21,7 +21,7 @@ const RELEASES_MAX: usize = 4_000;
 
 /// An event as it was recorded.
 #[derive(Debug)]
-pub struct Kept {
+pub struct RecentEvent {
     /// When it happened.
     pub when: jiff::Timestamp,
     /// The JSON of the record, ticket ids masked.
@@ -44,13 +44,13 @@ impl<T> Clone for Recent<T> {
     }
 }
 
-impl Recent<Kept> {
+impl Recent<RecentEvent> {
     pub(super) fn events() -> Self {
         Self::of(KEPT_MAX)
     }
 }
 
-impl Recent<Refused> {
+impl Recent<RecentRefusal> {
     pub(super) fn refusals() -> Self {
         Self::of(REFUSALS_MAX)
     }
@@ -68,13 +68,13 @@ impl<T> Recent<T> {
         }
     }
 
-    fn kept(&self) -> MutexGuard<'_, VecDeque<Arc<T>>> {
+    fn locked(&self) -> MutexGuard<'_, VecDeque<Arc<T>>> {
         // Events are moved in and out as a whole, so a panic elsewhere leaves no half-written one.
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn keep(&self, event: T) {
-        let mut kept = self.kept();
+        let mut kept = self.locked();
         if kept.len() >= self.most {
             kept.pop_front();
         }
@@ -82,6 +82,6 @@ impl<T> Recent<T> {
     }
 
     pub(super) fn newest_first(&self) -> Vec<Arc<T>> {
-        self.kept().iter().rev().cloned().collect()
+        self.locked().iter().rev().cloned().collect()
     }
 }

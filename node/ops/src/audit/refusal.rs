@@ -297,7 +297,7 @@ impl Why {
 
 /// A refusal as it is kept.
 #[derive(Debug)]
-pub struct Refused {
+pub struct RecentRefusal {
     /// When it happened.
     pub when: jiff::Timestamp,
     /// The event in the record.
@@ -308,7 +308,7 @@ pub struct Refused {
     pub why: Why,
 }
 
-impl Refused {
+impl RecentRefusal {
     pub(super) fn new(event: &Event, mut why: Why, when: jiff::Timestamp) -> Self {
         why.tidy();
         Self {

@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::Message;
 use super::line::head;
-use super::recent::{Kept, Recent};
-use super::refusal::Refused;
+use super::recent::{Recent, RecentEvent};
+use super::refusal::RecentRefusal;
 use super::sink::Sink;
 
 pub(super) struct Writer {
@@ -22,9 +22,9 @@ pub(super) struct Writer {
     pub(super) failing: bool,
     /// A line was accepted since the last failure, but may still be in a buffer.
     pub(super) written: bool,
-    pub(super) recent: Recent<Kept>,
-    pub(super) refusals: Recent<Refused>,
-    pub(super) releases: Recent<Refused>,
+    pub(super) recent: Recent<RecentEvent>,
+    pub(super) refusals: Recent<RecentRefusal>,
+    pub(super) releases: Recent<RecentRefusal>,
     /// Gets what an earlier output could not write, at its end.
     pub(super) before: Option<Receiver<Vec<String>>>,
 }
@@ -111,7 +111,7 @@ impl Writer {
                 } => {
                     busy = true;
                     self.write(action.name(), &json, when);
-                    self.recent.keep(Kept { when, json });
+                    self.recent.keep(RecentEvent { when, json });
                     match refused {
                         Some(one) if one.why.decisions.is_empty() => self.refusals.keep(*one),
                         Some(one) => self.releases.keep(*one),

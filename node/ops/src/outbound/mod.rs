@@ -105,7 +105,7 @@ impl Posted {
 
 /// A request to an application.
 #[derive(Clone)]
-pub struct Call {
+pub struct OutboundRequest {
     /// The reason for the call.
     pub purpose: Purpose,
     /// The URL.
@@ -190,7 +190,7 @@ impl Outbound {
     ///
     /// # Errors
     /// [`CallError`]; an answer with any status is not an error.
-    pub async fn call(&self, call: Call) -> Result<Answer, CallError> {
+    pub async fn call(&self, call: OutboundRequest) -> Result<Answer, CallError> {
         self.download(call, HeaderMap::new(), None).await
     }
 
@@ -200,7 +200,7 @@ impl Outbound {
     /// [`CallError`]; an answer with any status is not an error.
     pub async fn download(
         &self,
-        call: Call,
+        call: OutboundRequest,
         headers: HeaderMap,
         patience: Option<Patience>,
     ) -> Result<Answer, CallError> {
@@ -242,7 +242,7 @@ fn class(status: StatusCode) -> &'static str {
 impl Shared {
     async fn bounded(
         &self,
-        call: Call,
+        call: OutboundRequest,
         headers: HeaderMap,
         patience: Option<Patience>,
     ) -> Result<Answer, CallError> {
@@ -281,13 +281,17 @@ impl Shared {
 }
 
 /// An answer whose body is still to come.
-struct Asked {
+struct OpenResponse {
     answer: http::Response<hyper::body::Incoming>,
     _driver: AbortOnDrop,
 }
 
 /// Sends one request and reads the head of its answer.
-async fn ask(call: &Call, headers: HeaderMap, connected: Connected) -> Result<Asked, CallError> {
+async fn ask(
+    call: &OutboundRequest,
+    headers: HeaderMap,
+    connected: Connected,
+) -> Result<OpenResponse, CallError> {
     let host = call.target.host.clone();
     let broken = |error: &hyper::Error| CallError::Broken(host.clone(), cause(error));
     let mut request = request(call, connected.by_proxy)?;
@@ -304,14 +308,18 @@ async fn ask(call: &Call, headers: HeaderMap, connected: Connected) -> Result<As
     let driver = tokio::spawn(async move { drop(connection.await) });
     let driver = AbortOnDrop(driver);
     let answer = sender.send_request(request).await;
-    Ok(Asked {
+    Ok(OpenResponse {
         answer: answer.map_err(|error| broken(&error))?,
         _driver: driver,
     })
 }
 
 /// Reads the body of an answer, as long as it makes progress.
-async fn read(call: &Call, asked: Asked, patience: Patience) -> Result<Answer, CallError> {
+async fn read(
+    call: &OutboundRequest,
+    asked: OpenResponse,
+    patience: Patience,
+) -> Result<Answer, CallError> {
     let host = || call.target.host.clone();
     let (head, body) = asked.answer.into_parts();
     let (status, headers) = (head.status, head.headers);
@@ -366,7 +374,7 @@ fn cause(error: &hyper::Error) -> String {
     words.to_owned()
 }
 
-fn request(call: &Call, by_proxy: bool) -> Result<Request<Full<Bytes>>, CallError> {
+fn request(call: &OutboundRequest, by_proxy: bool) -> Result<Request<Full<Bytes>>, CallError> {
     let target = &call.target;
     let malformed = || CallError::Url("it is malformed");
     let line = if by_proxy && !target.tls {

@@ -35,16 +35,16 @@ pub(super) struct Slot {
     _admitted: OwnedSemaphorePermit,
     _own: OwnedSemaphorePermit,
     _all: OwnedSemaphorePermit,
-    _known: Known,
+    _known: HostEntry,
 }
 
 #[derive(Debug)]
-struct Known {
+struct HostEntry {
     host: String,
     hosts: Arc<Mutex<BTreeMap<String, Host>>>,
 }
 
-impl Drop for Known {
+impl Drop for HostEntry {
     fn drop(&mut self) {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(host) = hosts.get_mut(&self.host) {
@@ -99,14 +99,14 @@ impl Slots {
         }
     }
 
-    fn host(&self, name: &str, most: usize) -> (Arc<Semaphore>, Known) {
+    fn host(&self, name: &str, most: usize) -> (Arc<Semaphore>, HostEntry) {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         let host = hosts.entry(name.to_owned()).or_insert_with(|| Host {
             turns: Arc::new(Semaphore::new(most)),
             calls: 0,
         });
         host.calls += 1;
-        let known = Known {
+        let known = HostEntry {
             host: name.to_owned(),
             hosts: Arc::clone(&self.hosts),
         };

@@ -39,8 +39,8 @@ fn period(text: &str) -> castor_config::Period {
     castor_config::Period::from_toml(&text, Path::new("")).unwrap()
 }
 
-fn call(url: &str) -> Call {
-    Call {
+fn call(url: &str) -> OutboundRequest {
+    OutboundRequest {
         purpose: Purpose::Logout,
         target: Target::parse(url).unwrap(),
         reach: Reach::Named,
@@ -207,7 +207,7 @@ async fn a_form_arrives_in_one_read() {
     .await;
     let outbound = outbound();
     for _ in 0..20 {
-        let post = Call {
+        let post = OutboundRequest {
             posted: Some(form()),
             ..call(&format!("http://{address}/x?y=1"))
         };
@@ -227,7 +227,7 @@ async fn a_form_over_tls_is_one_record() {
     let file = ca_file(&authority);
     let (outbound, _) = outbound_with(Some(file.path()), |_| {});
     let place = format!("localhost:{}", address.port());
-    let post = Call {
+    let post = OutboundRequest {
         posted: Some(form()),
         plain: false,
         ..call(&format!("https://{place}/x?y=1"))
@@ -303,7 +303,7 @@ async fn redirects_are_answers() {
 #[tokio::test]
 async fn private_networks_need_to_be_named() {
     let address = always(OK).await;
-    let public = |url: String| Call {
+    let public = |url: String| OutboundRequest {
         reach: Reach::Public,
         ..call(&url)
     };
@@ -324,7 +324,7 @@ async fn private_networks_need_to_be_named() {
 
 #[tokio::test]
 async fn plain_text_is_spoken_only_where_allowed() {
-    let tls_only = Call {
+    let tls_only = OutboundRequest {
         plain: false,
         ..call("http://127.0.0.1:9/")
     };
@@ -343,7 +343,7 @@ async fn answers_are_bounded_in_size() {
     let url = format!("http://{long}/");
     let error = outbound.call(call(&url)).await.unwrap_err();
     assert!(matches!(error, CallError::TooLarge(_)), "{error}");
-    let unwanted = Call {
+    let unwanted = OutboundRequest {
         answer_max: 0,
         ..call(&url)
     };
@@ -379,7 +379,7 @@ async fn a_long_answer_may_take_longer_than_others_while_it_comes() {
     let [all, part] = ["all", "part"].map(|path| call(&format!("http://{slow}/{path}")));
     let late = CallError::Timeout("127.0.0.1".into());
     assert_eq!(outbound.call(all.clone()).await.unwrap_err(), late);
-    let download = |call: &Call, step, most_ms| {
+    let download = |call: &OutboundRequest, step, most_ms| {
         let patience = Patience {
             pause: Duration::from_millis(500),
             step,
@@ -471,12 +471,12 @@ async fn a_proxy_is_asked_for_a_tunnel_and_tls_is_still_the_applications() {
         let direct = toml::Value::Array(vec!["127.0.0.1".into()]);
         config.outbound.no_proxy = Vec::from_toml(&direct, Path::new("")).unwrap();
     });
-    let public = |url: &str| Call {
+    let public = |url: &str| OutboundRequest {
         reach: Reach::Public,
         ..call(url)
     };
     // Only the proxy can resolve this name.
-    let post = Call {
+    let post = OutboundRequest {
         posted: Some(form()),
         ..public("https://app.example:8443/x?y=1")
     };

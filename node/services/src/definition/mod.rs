@@ -8,7 +8,6 @@
 
 mod access;
 mod consent;
-mod demands;
 mod document;
 mod lifetimes;
 mod moment;
@@ -19,6 +18,7 @@ mod proxy;
 mod reader;
 mod release;
 mod saml;
+mod sign_in_policies;
 mod standing;
 mod username;
 
@@ -30,7 +30,7 @@ use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
 
 use super::access::{Access, AccessStrategy, Asking};
-use super::demand::FactorPolicy;
+use super::factor_policy::FactorPolicy;
 use super::handlers::Handlers;
 use super::json::{self, JsonError, Node};
 use super::key::EncryptingKey;
@@ -267,7 +267,7 @@ impl RegisteredService {
         protocol: Protocol,
     ) -> Option<Self> {
         let saml = (protocol == Protocol::Saml).then(|| Arc::new(saml::read(fields)));
-        let handlers = demands::read(fields);
+        let handlers = sign_in_policies::read(fields);
         let id = fields.required_number("id");
         let name = name(fields);
         let service_id = trimmed(fields, "serviceId");
@@ -302,7 +302,7 @@ impl RegisteredService {
             release: release::read(fields, protocol),
             access: access::read(fields),
             handlers,
-            factors: demands::factors(fields),
+            factors: sign_in_policies::factors(fields),
             username: username::read(fields, protocol),
             participation: participation::read(fields),
             proxy: proxy::read(fields, &service_id),

@@ -110,7 +110,7 @@ impl<'n, 'r> Fields<'n, 'r> {
         }
     }
 
-    fn take(&mut self, key: &str) -> Option<&'n Member> {
+    fn member(&mut self, key: &str) -> Option<&'n Member> {
         let exact = self.members.iter().position(|(m, _)| m.key == key);
         let place = exact.or_else(|| self.misspelt(key))?;
         let (member, used) = self.members.get_mut(place)?;
@@ -191,7 +191,7 @@ impl<'n, 'r> Fields<'n, 'r> {
     /// A text; `None` when absent, empty or of another type (which is reported). A number without quotes
     /// counts as text.
     pub(super) fn text(&mut self, key: &str) -> Option<String> {
-        let member = self.take(key)?;
+        let member = self.member(key)?;
         match &member.node.value {
             Value::String(s) | Value::Number(s) => (!s.trim().is_empty()).then(|| s.clone()),
             _ => {
@@ -203,7 +203,7 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// A text, number or boolean, as text.
     pub(super) fn scalar(&mut self, key: &str) -> Option<String> {
-        let member = self.take(key)?;
+        let member = self.member(key)?;
         let text = text_of(&member.node);
         if text.is_none() {
             self.wrong_type(member, "a string or a number");
@@ -230,7 +230,7 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// A whole number, with or without quotes.
     pub(super) fn number(&mut self, key: &str) -> Option<i64> {
-        let member = self.take(key)?;
+        let member = self.member(key)?;
         let parsed = match &member.node.value {
             Value::Number(n) | Value::String(n) => n.trim().parse().ok(),
             _ => None,
@@ -262,7 +262,7 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// A boolean, with or without quotes.
     pub(super) fn flag(&mut self, key: &str, default: bool) -> bool {
-        let Some(member) = self.take(key) else {
+        let Some(member) = self.member(key) else {
             return default;
         };
         match &member.node.value {
@@ -288,7 +288,7 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// A nested object.
     pub(super) fn object(&mut self, key: &str) -> Option<Fields<'n, '_>> {
-        let member = self.take(key)?;
+        let member = self.member(key)?;
         let path = self.key_path(key);
         match &member.node.value {
             Value::Object(members) => Some(self.inner(&path, member.node.line, members)),
@@ -301,7 +301,7 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// A list of texts, plain or typed; `None` when absent.
     pub(super) fn texts(&mut self, key: &str) -> Option<Vec<String>> {
-        let member = self.take(key)?;
+        let member = self.member(key)?;
         let list = texts_of(&member.node);
         if list.is_none() {
             self.wrong_type(member, "a list of strings");
@@ -311,7 +311,7 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// A map from a name to texts; `None` when absent.
     pub(super) fn text_map(&mut self, key: &str) -> Option<Vec<(String, Vec<String>)>> {
-        let member = self.take(key)?;
+        let member = self.member(key)?;
         let map = match &member.node.value {
             Value::Object(members) => members
                 .iter()
@@ -328,7 +328,9 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// Calls a function for each object of a list, plain or typed.
     pub(super) fn each(&mut self, key: &str, mut read: impl FnMut(Fields<'n, '_>)) {
-        let Some(member) = self.take(key) else { return };
+        let Some(member) = self.member(key) else {
+            return;
+        };
         let path = self.key_path(key);
         for item in items_of(&member.node).unwrap_or_default() {
             let Value::Object(members) = &item.value else {
@@ -344,7 +346,9 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// Calls a function for each member of an object; the members are objects, too.
     pub(super) fn each_named(&mut self, key: &str, mut read: impl FnMut(&str, Fields<'n, '_>)) {
-        let Some(member) = self.take(key) else { return };
+        let Some(member) = self.member(key) else {
+            return;
+        };
         let Value::Object(members) = &member.node.value else {
             self.wrong_type(member, "an object of objects");
             return;
@@ -381,7 +385,7 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// Warns of a key that is there and has a value.
     pub(super) fn warn_if_set(&mut self, key: &str, says: &str) {
-        if self.take(key).is_some_and(|m| says_something(&m.node)) {
+        if self.member(key).is_some_and(|m| says_something(&m.node)) {
             self.warn_at(key, says);
         }
     }
@@ -407,7 +411,7 @@ impl<'n, 'r> Fields<'n, 'r> {
 
     /// Refuses a key that is there and has a value.
     pub(super) fn refuse_if_set(&mut self, key: &str, remedy: &str) {
-        let set = self.take(key).is_some_and(|m| says_something(&m.node));
+        let set = self.member(key).is_some_and(|m| says_something(&m.node));
         if set {
             self.error_at(key, &format!("is not supported: {remedy}"));
         }

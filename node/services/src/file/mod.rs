@@ -488,7 +488,7 @@ impl ServiceFolder {
             warned: Mutex::default(),
             problems: Vec::new(),
         };
-        this.problems = this.take()?;
+        this.problems = this.read_again()?;
         Ok(this)
     }
 
@@ -586,7 +586,7 @@ impl ServiceFolder {
     /// All mistakes. Everything else is in force, unless the folder cannot be read: then everything
     /// stays as it was.
     pub fn reload(&self) -> Result<usize, LoadError> {
-        let problems = self.take()?;
+        let problems = self.read_again()?;
         if problems.is_empty() {
             Ok(self.registry.snapshot().in_force())
         } else {
@@ -603,7 +603,7 @@ impl ServiceFolder {
         news
     }
 
-    fn take(&self) -> Result<Vec<FileFinding>, LoadError> {
+    fn read_again(&self) -> Result<Vec<FileFinding>, LoadError> {
         let mut before = self.before();
         let mut loaded = load_again(&self.folder, &mut self.stored(), &mut before)?;
         for warning in self.not_told(&loaded.warnings) {

@@ -96,7 +96,7 @@ struct Translator<'a> {
 }
 
 impl Translator<'_> {
-    fn take(&mut self) -> Option<char> {
+    fn next_char(&mut self) -> Option<char> {
         let c = self.rest.chars().next()?;
         self.rest = self.rest.get(c.len_utf8()..).unwrap_or("");
         Some(c)
@@ -113,7 +113,7 @@ impl Translator<'_> {
     }
 
     fn step(&mut self) -> Result<bool, PatternError> {
-        let Some(c) = self.take() else {
+        let Some(c) = self.next_char() else {
             return Ok(false);
         };
         if c == '\\' {
@@ -350,7 +350,7 @@ impl Translator<'_> {
     }
 
     fn escape(&mut self) -> Result<(), PatternError> {
-        let Some(c) = self.take() else {
+        let Some(c) = self.next_char() else {
             return Err(error("the pattern ends in a single backslash"));
         };
         let in_class = !self.classes.is_empty();

@@ -19,7 +19,7 @@ const RESEARCH: &str =
 const ANONYMOUS: &str = "eduPersonScopedAffiliation schacHomeOrganization";
 
 /// A person at a service.
-struct Visit {
+struct ServiceAtHand {
     definition: Value,
     metadata: ServiceProvider,
     is_verified: bool,
@@ -44,7 +44,7 @@ fn chain(policies: &[Value]) -> Value {
     json!({ "@class": "ChainingAttributeReleasePolicy", "policies": policies })
 }
 
-impl Visit {
+impl ServiceAtHand {
     /// `requested` has `Name`s, each with `?` behind it unless it is required.
     fn new(policy: Value, categories: &str, requested: &str) -> Self {
         let requested = requested.split_whitespace().map(|name| {
@@ -162,13 +162,13 @@ impl Visit {
     }
 }
 
-fn of(categories: &str, requested: &str) -> Visit {
-    Visit::new(own(json!({})), categories, requested)
+fn of(categories: &str, requested: &str) -> ServiceAtHand {
+    ServiceAtHand::new(own(json!({})), categories, requested)
 }
 
 /// Gets these, whatever it is.
-fn getting(names: &[&str]) -> Visit {
-    Visit::new(own(json!({ "always": names })), "", "")
+fn getting(names: &[&str]) -> ServiceAtHand {
+    ServiceAtHand::new(own(json!({ "always": names })), "", "")
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn the_strictest_access_category_counts_and_others_add_up() {
         both.names(),
         RESEARCH.replace(" sn", " schacHomeOrganization sn")
     );
-    let off = Visit::new(
+    let off = ServiceAtHand::new(
         own(json!({ "categories": ["access"] })),
         "research-and-scholarship",
         "",
@@ -215,7 +215,7 @@ fn nothing_counts_that_a_service_claims_in_unsigned_metadata() {
         ),
     ] {
         let categories = "research-and-scholarship code-of-conduct";
-        let mut visit = Visit::new(policy.clone(), categories, "sn")
+        let mut visit = ServiceAtHand::new(policy.clone(), categories, "sn")
             .claiming(tag, "a")
             .claiming(ASKS, "any");
         assert_eq!(visit.value("sn"), "Lovelace", "{policy}");
@@ -250,7 +250,7 @@ fn a_service_gets_what_it_requires_and_may_have() {
         ("", vec![Rule::NotGranted])
     );
     let policy = json!({ "requestedFrom": [REGISTRAR], "requestable": ["employeeNumber"], "withheld": ["urn:oid:2.5.4.4"] });
-    let mut home = Visit::new(own(policy), "", requested);
+    let mut home = ServiceAtHand::new(own(policy), "", requested);
     assert_eq!(
         (&*home.names(), home.rules("sn")),
         ("employeeNumber givenName", vec![Rule::Withheld])
@@ -279,7 +279,7 @@ fn a_service_gets_the_one_identifier_that_it_asks_for() {
             .collect();
         assert_eq!(ids.join(" "), expected, "{categories}: {wish}");
     }
-    let all = Visit::new(own(json!({ "identifierForAll": true })), "", "");
+    let all = ServiceAtHand::new(own(json!({ "identifierForAll": true })), "", "");
     assert_eq!(all.claiming(ASKS, "any").names(), "pairwise-id");
 }
 
@@ -417,7 +417,7 @@ fn settings_add_values_for_everybody_or_by_attribute() {
 
 #[test]
 fn other_definitions_release_nothing_that_is_computed() {
-    let visit = Visit::new(
+    let visit = ServiceAtHand::new(
         json!({ "@class": "ReturnAllAttributeReleasePolicy" }),
         "personalized",
         "cn",
@@ -431,7 +431,7 @@ fn other_definitions_release_nothing_that_is_computed() {
 
 #[test]
 fn policies_of_apereo_release_their_sets_alone_and_in_chains() {
-    let plain = |class, categories| Visit::new(apereo(class, json!({})), categories, "");
+    let plain = |class, categories| ServiceAtHand::new(apereo(class, json!({})), categories, "");
     assert_eq!(plain("AnonymousAccess", "anonymous").names(), ANONYMOUS);
     assert_eq!(
         plain("PseudonymousAccess", "pseudonymous").names(),
@@ -453,12 +453,12 @@ fn policies_of_apereo_release_their_sets_alone_and_in_chains() {
     assert_eq!(incommon.with("surname", "L").value("surname"), "L");
     let listed =
         json!({ "entityIds": ["https://sp\\.example\\.org/.*"], "useUniformResourceName": true });
-    let listed = Visit::new(apereo("RefedsRS", listed), "", "")
+    let listed = ServiceAtHand::new(apereo("RefedsRS", listed), "", "")
         .with("mail", "")
         .with("email", "a@b");
     assert_eq!(listed.value("urn:oid:0.9.2342.19200300.100.1.3"), "a@b");
     let requested = |members| {
-        Visit::new(
+        ServiceAtHand::new(
             apereo("MetadataRequestedAttributes", members),
             "",
             "sn? givenName urn:oid:2.5.4.3",
@@ -483,7 +483,7 @@ fn policies_of_apereo_release_their_sets_alone_and_in_chains() {
         ),
         own(json!({ "categories": ["code-of-conduct"] })),
     ]);
-    let visit = Visit::new(policies, "anonymous code-of-conduct", "mail");
+    let visit = ServiceAtHand::new(policies, "anonymous code-of-conduct", "mail");
     assert_eq!(visit.names(), "eduPersonScopedAffiliation mail");
     assert_eq!(visit.rules("eduPersonScopedAffiliation"), [Rule::Category]);
     assert_eq!(visit.rules("schacHomeOrganization"), [Rule::Filtered]);
@@ -521,7 +521,7 @@ fn a_policy_with_a_mistake_is_refused() {
             "entityAttributeValues",
         ),
     ] {
-        let (service, report) = Visit::new(policy, "", "").read();
+        let (service, report) = ServiceAtHand::new(policy, "", "").read();
         assert!(service.is_none(), "{key}");
         assert_eq!(
             report.errors[0].key,

@@ -52,7 +52,7 @@ impl Filter {
                     let own = rules.iter().find(|(of, _)| of.eq_ignore_ascii_case(name));
                     match own {
                         Some((_, own)) => {
-                            let take = |rule: &FilterRule| rule.take(values, *reverse);
+                            let take = |rule: &FilterRule| rule.matching(values, *reverse);
                             left.push((name.clone(), own.iter().flat_map(take).collect()));
                         }
                         None if *exclude_unmapped => {}
@@ -74,7 +74,7 @@ impl Filter {
 }
 
 impl FilterRule {
-    fn take(&self, values: &[String], reverse: bool) -> Vec<String> {
+    fn matching(&self, values: &[String], reverse: bool) -> Vec<String> {
         let take = |value: &String| match &self.replacement {
             None => (self.pattern.matches(value) == Ok(!reverse)).then(|| value.clone()),
             Some(replacement) => {

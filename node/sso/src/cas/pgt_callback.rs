@@ -14,7 +14,7 @@ use http::StatusCode;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{ClaimRequest, Granted, TicketError};
 use castor_ops::audit::{Action, Reason, Why};
-use castor_ops::outbound::{Call, Purpose, Reach, Target};
+use castor_ops::outbound::{OutboundRequest, Purpose, Reach, Target};
 use castor_services::RegisteredService;
 use castor_services::service_url::{ServiceUrl, ServiceUrlError};
 use castor_web::form;
@@ -76,14 +76,14 @@ impl RequestContext<'_> {
             );
             return match refused {
                 // The validation succeeds without the ticket, so only this event tells of it.
-                Refused::Policy => {
+                CallbackRefusal::Policy => {
                     let why = Why::new(Reason::CallbackRefused, Some(&host_of(url)));
                     let what = format!("{refused}: {}", host_of(url));
                     let action = Action::ProxyGrantingTicketNotCreated;
                     self.audit_refusal(action, Some(who), what, why);
                     Delivery::NotAllowed
                 }
-                Refused::Malformed(_) => {
+                CallbackRefusal::Malformed(_) => {
                     not_created(&refused.to_string());
                     Delivery::Malformed
                 }
@@ -139,7 +139,7 @@ impl RequestContext<'_> {
     }
 
     async fn call_back(&self, url: &str, named: bool) -> Result<(), String> {
-        let call = Call {
+        let call = OutboundRequest {
             purpose: Purpose::ProxyCallback,
             target: Target::parse(url).map_err(|error| error.to_string())?,
             reach: if named { Reach::Named } else { Reach::Public },
@@ -162,7 +162,7 @@ impl RequestContext<'_> {
 
 /// Why a URL gets no proxy-granting ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-enum Refused {
+enum CallbackRefusal {
     #[error("the definition does not allow it")]
     Policy,
     #[error("malformed, {0}")]
@@ -170,7 +170,11 @@ enum Refused {
 }
 
 /// Whether a URL may get a proxy-granting ticket for an application.
-fn permit(registered: &RegisteredService, proxies: &[String], url: &str) -> Result<(), Refused> {
+fn permit(
+    registered: &RegisteredService,
+    proxies: &[String],
+    url: &str,
+) -> Result<(), CallbackRefusal> {
     let https = url
         .get(..8)
         .is_some_and(|scheme| scheme.eq_ignore_ascii_case("https://"));
@@ -179,13 +183,13 @@ fn permit(registered: &RegisteredService, proxies: &[String], url: &str) -> Resu
         && proxies.len() < CHAIN_MAX
         && registered.proxy.may_proxy();
     if !may {
-        return Err(Refused::Policy);
+        return Err(CallbackRefusal::Policy);
     }
-    ServiceUrl::parse(url).map_err(Refused::Malformed)?;
+    ServiceUrl::parse(url).map_err(CallbackRefusal::Malformed)?;
     if registered.proxy.allows(url) {
         Ok(())
     } else {
-        Err(Refused::Policy)
+        Err(CallbackRefusal::Policy)
     }
 }
 

@@ -35,7 +35,7 @@ const SAME_MS: u64 = 5_000;
 
 /// A token of the list. A release that does not know them reads this as the record of somebody without factors.
 #[derive(Clone, Serialize, Deserialize)]
-struct Kept {
+struct StoredToken {
     /// Who has it, or had it last.
     person: String,
     serial: String,
@@ -165,7 +165,7 @@ impl Factors {
         for new in tokens {
             let id = place(&new.serial);
             let serial = new.serial.trim().to_owned();
-            let (kept, stamp) = self.read::<Kept>(&id)?;
+            let (kept, stamp) = self.read::<StoredToken>(&id)?;
             let known = kept.and_then(|kept| kept.token);
             let is_twice = changes.iter().any(|change| change.id == id);
             match known {
@@ -179,7 +179,7 @@ impl Factors {
                     not_taken.refused.push(says);
                 }
                 None => {
-                    let kept = Kept {
+                    let kept = StoredToken {
                         person: String::new(),
                         serial,
                         token: Some(new.token),
@@ -216,7 +216,7 @@ impl Factors {
         };
         let mut tokens = Vec::new();
         for id in ids {
-            let (Some(kept), _) = self.read::<Kept>(&id)? else {
+            let (Some(kept), _) = self.read::<StoredToken>(&id)? else {
                 continue;
             };
             let person = self.holder(&kept)?;
@@ -235,7 +235,7 @@ impl Factors {
     }
 
     /// Who has a token. The record of the person decides, because people remove what they have themselves.
-    fn holder(&self, kept: &Kept) -> Result<Option<String>, Unreadable> {
+    fn holder(&self, kept: &StoredToken) -> Result<Option<String>, Unreadable> {
         if kept.person.is_empty() {
             return Ok(None);
         }
@@ -244,8 +244,8 @@ impl Factors {
         Ok(is_there.then_some(record.person))
     }
 
-    fn token(&self, serial: &str) -> Result<Result<Kept, NotGiven>, ChangeRefusal> {
-        let (kept, _) = self.read::<Kept>(&place(serial))?;
+    fn token(&self, serial: &str) -> Result<Result<StoredToken, NotGiven>, ChangeRefusal> {
+        let (kept, _) = self.read::<StoredToken>(&place(serial))?;
         let kept = kept.filter(|kept| kept.token.is_some());
         Ok(kept.ok_or_else(|| NotGiven::Unknown(serial.trim().to_owned())))
     }
@@ -276,7 +276,7 @@ impl Factors {
             ));
         }
         let held_as = hexadecimal(&self.rng.bytes::<16>());
-        let take = |now: &mut Option<Kept>| match now {
+        let take = |now: &mut Option<StoredToken>| match now {
             Some(now) if now.held_as == kept.held_as => {
                 person.clone_into(&mut now.person);
                 now.held_as.clone_from(&held_as);
@@ -340,7 +340,7 @@ impl Factors {
     pub(super) async fn move_tokens(&self, record: &Record, by: &str) -> Result<(), ChangeRefusal> {
         for app in &record.apps {
             let Some(serial) = app.token() else { continue };
-            let follow = |now: &mut Option<Kept>| {
+            let follow = |now: &mut Option<StoredToken>| {
                 if let Some(now) = now.as_mut().filter(|now| now.held_as == app.id) {
                     now.person.clone_from(&record.person);
                 }
@@ -368,7 +368,7 @@ impl Factors {
             let serial = kept.serial;
             return Ok(Err(NotGiven::Needed { person, serial }));
         }
-        let forget = |now: &mut Option<Kept>| match now {
+        let forget = |now: &mut Option<StoredToken>| match now {
             Some(now) if now.held_as == kept.held_as => {
                 now.token = None;
                 Ok(())
@@ -387,12 +387,12 @@ impl Factors {
     ) -> Shown {
         let date = self.tickets.date_now();
         let now = clock::timestamp(date);
-        let kept = match self.read::<Kept>(&place(serial)) {
+        let kept = match self.read::<StoredToken>(&place(serial)) {
             Ok((Some(kept), _)) if kept.held_as == held_as => kept,
             Ok(_) => return Shown::Wrong,
             Err(_) => return Shown::NotNow,
         };
-        let check = |kept: &Kept| {
+        let check = |kept: &StoredToken| {
             let token = kept.token.as_ref();
             token.map_or(Checked::Wrong, |token| token.check(&kept.clock, typed, now))
         };
@@ -401,7 +401,7 @@ impl Factors {
             return Shown::Wrong;
         }
         let attempt = digest(attempt);
-        let judge = |kept: &mut Option<Kept>| {
+        let judge = |kept: &mut Option<StoredToken>| {
             let kept = kept.as_mut().filter(|kept| kept.held_as == held_as);
             let kept = kept.ok_or(Shown::Wrong)?;
             match check(kept) {

@@ -89,7 +89,7 @@ impl RequestContext<'_> {
     }
 
     /// What other services learn about a token that an application has for itself; `None` if it is not good now.
-    pub(super) fn behind_own(&self, text: &str) -> Option<Value> {
+    pub(super) fn introspect_own(&self, text: &str) -> Option<Value> {
         let tickets = &self.sso.tickets;
         let token = self.open::<OwnToken>(text)?;
         let registered = self.sso.services.client(&token.client)?;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::Oidc;
 use super::client::posted;
 use super::code::Code;
-use super::device_authorization::{NOWHERE, Wanted};
+use super::device_authorization::{DeviceRequest, NOWHERE};
 use super::disclosure::disclosed;
 use super::sealed::Sealed;
 use super::single_claims::SingleClaims;
@@ -45,17 +45,17 @@ pub(super) struct Devices;
 
 /// The wish of a device whose code somebody has typed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Typed {
+struct TypedDevice {
     code: String,
     /// The right to answer.
     right: String,
-    wanted: Wanted,
+    wanted: DeviceRequest,
 }
 
 /// What the answer needs.
 #[derive(Serialize, Deserialize)]
 struct Question {
-    typed: Typed,
+    typed: TypedDevice,
     /// What the device gets.
     gives: String,
     /// Names this answer.
@@ -124,7 +124,7 @@ impl RequestContext<'_> {
         let found = found.zip(code.as_ref());
         let wish = found.and_then(|(wish, code)| {
             let wanted = serde_json::from_str(&wish.about).ok()?;
-            Some(Typed {
+            Some(TypedDevice {
                 code: code.shown(),
                 right: wish.right.as_str().to_owned(),
                 wanted,
@@ -174,7 +174,7 @@ impl RequestContext<'_> {
     }
 }
 
-impl Typed {
+impl TypedDevice {
     fn into_flow(self, context: &RequestContext<'_>) -> Option<FlowState> {
         let text = serde_json::to_vec(&self).ok()?;
         let (ring, nonce) = (context.sso.tickets.keyring(), context.sso.nonce());
@@ -200,8 +200,8 @@ impl Protocol for Devices {
         flow: &FlowState,
     ) -> Option<Result<Target, LoginRefusal>> {
         let text = flow.service.as_deref()?.strip_prefix(SERVICE)?;
-        let typed = Typed::open(text, context);
-        let left = |typed: &Typed| {
+        let typed = TypedDevice::open(text, context);
+        let left = |typed: &TypedDevice| {
             let until = typed.wanted.until;
             until
                 .checked_sub(context.sso.tickets.now())
@@ -233,7 +233,7 @@ impl Protocol for Devices {
     }
 }
 
-impl Onward for Typed {
+impl Onward for TypedDevice {
     fn send(&self, context: &RequestContext<'_>, granted: &Granted<'_>) -> Response {
         let ticket = granted.ticket.as_str().to_owned();
         let gives = context.seal(&Code {

@@ -55,7 +55,7 @@ impl Sealed for DeviceCode {
 
 /// What a device wants, for the page where the person types the code.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Wanted {
+pub(super) struct DeviceRequest {
     pub(super) client: String,
     pub(super) scopes: Vec<String>,
     /// When the codes expire, in ticket time.
@@ -98,7 +98,7 @@ impl Oidc {
         let issuer = issuer.ok_or(Error::TemporarilyUnavailable)?;
         let life_s = terms.lives.device.unwrap_or(LIFE_S).min(LIFE_MAX_S);
         let life = Duration::from_secs(life_s.into());
-        let wanted = Wanted {
+        let wanted = DeviceRequest {
             client: terms.client_id.clone(),
             scopes,
             until: sso.tickets.now() + u64::from(life_s) * 1000,
@@ -169,7 +169,11 @@ impl RequestContext<'_> {
     }
 
     /// Keeps what a device wants under a code that no other one shows.
-    async fn wish(&self, wanted: &Wanted, life: Duration) -> Result<(UserCode, TicketId), Error> {
+    async fn wish(
+        &self,
+        wanted: &DeviceRequest,
+        life: Duration,
+    ) -> Result<(UserCode, TicketId), Error> {
         let about = serde_json::to_string(wanted).map_err(|_| Error::TemporarilyUnavailable)?;
         for _ in 0..ATTEMPTS {
             let code = UserCode::new(u128::from_le_bytes(self.sso.rng.bytes()));

@@ -10,7 +10,7 @@ use super::Oidc;
 use super::client::posted;
 use super::client_credentials::OwnToken;
 use super::sealed::{AccessToken, RefreshToken};
-use super::userinfo::Refused;
+use super::userinfo::TokenRefusal;
 use crate::sign_in::request::{HttpRequest, RequestContext};
 use castor_services::oidc::ClientProof;
 use castor_web::form::Form;
@@ -45,16 +45,16 @@ impl RequestContext<'_> {
         let Ok(Some(token)) = form.one("token") else {
             return Ok(unknown);
         };
-        if let Some(told) = self.behind_own(token) {
+        if let Some(told) = self.introspect_own(token) {
             return Ok(told);
         }
-        let known = match self.behind(token).await {
-            Ok(known) => known,
-            Err(Refused::Token) => return Ok(unknown),
-            Err(Refused::NotNow) => return Err(Error::TemporarilyUnavailable),
+        let live = match self.live_token(token).await {
+            Ok(live) => live,
+            Err(TokenRefusal::Token) => return Ok(unknown),
+            Err(TokenRefusal::NotNow) => return Err(Error::TemporarilyUnavailable),
         };
-        let (token, registered) = (known.token, known.registered);
-        let principal = &known.session.tgt.principal;
+        let (token, registered) = (live.token, live.registered);
+        let principal = &live.session.tgt.principal;
         let Some(told) = registered.tell(principal, &token.scopes, &self.names()) else {
             return Ok(unknown);
         };

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::token::OPENID;
 use crate::sign_in::request::RequestContext;
 use castor_services::RegisteredService;
-use castor_services::oidc::Told;
+use castor_services::oidc::PersonClaims;
 
 /// Their names, as codes and tokens carry them.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ pub(super) struct SingleClaims {
 
 impl SingleClaims {
     /// Those of a request that have a value among what is `told`. Others would only make tokens longer.
-    pub(super) fn among(wanted: &RequestedClaims, told: &Told) -> Self {
+    pub(super) fn among(wanted: &RequestedClaims, told: &PersonClaims) -> Self {
         let known = |names: &[String]| {
             let names = names.iter().filter(|name| told.claims.contains_key(*name));
             names.cloned().collect()
@@ -42,7 +42,7 @@ impl RequestContext<'_> {
         registered: &RegisteredService,
         person: &Principal,
         (scopes, single): (&[String], &[String]),
-    ) -> Option<Told> {
+    ) -> Option<PersonClaims> {
         let names = self.names();
         let mut told = registered.tell(person, scopes, &names)?;
         if !single.is_empty() && scopes.iter().any(|scope| scope == OPENID) {

@@ -5,7 +5,7 @@ use axum::response::Response;
 use castor_oidc::Secret;
 use castor_oidc::claims::IdToken;
 use castor_oidc::jws::{Kind, sign};
-use castor_oidc::token::{Answer, DEVICE_CODE, Error, Grant as Wanted, check_verifier};
+use castor_oidc::token::{Answer, DEVICE_CODE, Error, Grant as TokenRequest, check_verifier};
 use castor_proto::ticket::{Payload, TicketId, TicketKey};
 use castor_signing::KeyKind;
 use http::{HeaderValue, StatusCode, header};
@@ -133,8 +133,8 @@ impl RequestContext<'_> {
 impl Oidc {
     async fn grant(&self, context: &RequestContext<'_>, form: &Form) -> Result<Granted, Error> {
         let client = context.client(form).await?;
-        match Wanted::read(form.iter())? {
-            Wanted::Code {
+        match TokenRequest::read(form.iter())? {
+            TokenRequest::Code {
                 code,
                 redirect_uri,
                 verifier,
@@ -142,11 +142,11 @@ impl Oidc {
                 let shown = (redirect_uri.as_deref(), verifier.as_deref());
                 self.for_code(context, &client, &code, shown).await
             }
-            Wanted::Refresh { token, scopes } => {
+            TokenRequest::Refresh { token, scopes } => {
                 self.for_refresh(context, &client, &token, scopes).await
             }
-            Wanted::Client { scopes } => context.for_itself(&client, &scopes),
-            Wanted::Device { code } => self.for_device(context, &client, &code).await,
+            TokenRequest::Client { scopes } => context.for_itself(&client, &scopes),
+            TokenRequest::Device { code } => self.for_device(context, &client, &code).await,
         }
     }
 

@@ -18,14 +18,14 @@ use castor_services::RegisteredService;
 use castor_services::access::Access;
 
 /// What is behind an access token.
-pub(super) struct Behind {
+pub(super) struct LiveToken {
     pub(super) token: AccessToken,
     pub(super) session: Session,
     pub(super) registered: Arc<RegisteredService>,
 }
 
 /// Why nothing is told.
-pub(super) enum Refused {
+pub(super) enum TokenRefusal {
     /// The token is unknown, too old, or ended with its session.
     Token,
     /// Another node may be able to answer.
@@ -57,20 +57,20 @@ impl RequestContext<'_> {
     }
 
     async fn userinfo(&self, token: Option<&str>) -> Response {
-        if token.is_some_and(|token| self.behind_own(token).is_some()) {
+        if token.is_some_and(|token| self.introspect_own(token).is_some()) {
             return self.no_person();
         }
-        let known = match token {
-            Some(token) => self.behind(token).await,
-            None => Err(Refused::Token),
+        let live = match token {
+            Some(token) => self.live_token(token).await,
+            None => Err(TokenRefusal::Token),
         };
-        match known {
-            Ok(known) => match self.told(&known) {
+        match live {
+            Ok(live) => match self.userinfo_claims(&live) {
                 Some(told) => self.json(StatusCode::OK, &told),
                 None => self.wrong_token(),
             },
-            Err(Refused::Token) => self.wrong_token(),
-            Err(Refused::NotNow) => {
+            Err(TokenRefusal::Token) => self.wrong_token(),
+            Err(TokenRefusal::NotNow) => {
                 let says = json!({ "error": "temporarily_unavailable" });
                 self.json(StatusCode::SERVICE_UNAVAILABLE, &says)
             }
@@ -78,36 +78,36 @@ impl RequestContext<'_> {
     }
 
     /// What is behind an access token that is good now: its application is still open, and still for this person.
-    pub(super) async fn behind(&self, token: &str) -> Result<Behind, Refused> {
-        let token = self.open::<AccessToken>(token).ok_or(Refused::Token)?;
+    pub(super) async fn live_token(&self, token: &str) -> Result<LiveToken, TokenRefusal> {
+        let token = self.open::<AccessToken>(token).ok_or(TokenRefusal::Token)?;
         if token.until <= self.sso.tickets.now() {
-            return Err(Refused::Token);
+            return Err(TokenRefusal::Token);
         }
-        let grant = token.grant.grant().ok_or(Refused::Token)?;
+        let grant = token.grant.grant().ok_or(TokenRefusal::Token)?;
         let session = match self.holder_now(grant).await {
             Holder::Live(session) => *session,
-            Holder::Gone => return Err(Refused::Token),
-            Holder::Undecided => return Err(Refused::NotNow),
+            Holder::Gone => return Err(TokenRefusal::Token),
+            Holder::Undecided => return Err(TokenRefusal::NotNow),
         };
         let registered = self.sso.services.client(&token.client);
-        let registered = registered.ok_or(Refused::Token)?;
+        let registered = registered.ok_or(TokenRefusal::Token)?;
         let tgt = &session.tgt;
         if self.access(&registered, &tgt.principal, &tgt.handler) != Access::Granted {
-            return Err(Refused::Token);
+            return Err(TokenRefusal::Token);
         }
-        Ok(Behind {
+        Ok(LiveToken {
             token,
             session,
             registered,
         })
     }
 
-    fn told(&self, known: &Behind) -> Option<Value> {
-        let Behind {
+    fn userinfo_claims(&self, live: &LiveToken) -> Option<Value> {
+        let LiveToken {
             token,
             session,
             registered,
-        } = known;
+        } = live;
         let terms = registered.oidc.as_ref()?;
         let principal = &session.tgt.principal;
         let told = self.told_with(registered, principal, (&token.scopes, &token.claims))?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use castor_api::saml::{NameId, Told};
+use castor_api::saml::{NameId, SamlTrial};
 use castor_metadata::Unknown;
 use castor_proto::ticket::Principal;
 use castor_saml::message::Value;
@@ -37,15 +37,20 @@ impl Saml {
         (config, now): (&Config, Timestamp),
         (service, entity_id): (&Arc<RegisteredService>, &str),
         person: &Principal,
-    ) -> Result<Option<Told>, Unknown> {
+    ) -> Result<Option<SamlTrial>, Unknown> {
         let providers = &self.inner.providers;
         let found = providers.of(service, entity_id, now);
         let found =
             found.or_else(|unknown| providers.tried(service, entity_id, now).ok_or(unknown))?;
-        Ok(self.told(config, &Application::from(found), person))
+        Ok(self.trial_of(config, &Application::from(found), person))
     }
 
-    fn told(&self, config: &Config, application: &Application, person: &Principal) -> Option<Told> {
+    fn trial_of(
+        &self,
+        config: &Config,
+        application: &Application,
+        person: &Principal,
+    ) -> Option<SamlTrial> {
         let issuer = Issuer::of(config)?;
         let Release {
             names,
@@ -75,7 +80,7 @@ impl Saml {
                 .map(str::to_owned),
             format,
         };
-        Some(Told {
+        Some(SamlTrial {
             name_id: Some(name_id),
             attributes: Some(attributes.collect()),
             decisions,

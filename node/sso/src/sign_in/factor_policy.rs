@@ -11,7 +11,7 @@ use super::request::RequestContext;
 use castor_config::Factors;
 use castor_config::types::Cidr;
 use castor_services::RegisteredService;
-use castor_services::demand::{Entry, FactorPolicy, Why, general, is_satisfied};
+use castor_services::factor_policy::{Entry, FactorPolicy, Why, general, is_satisfied};
 use castor_services::factors::{BYPASSED, Factor};
 
 const DAY_MS: u64 = 24 * 3_600_000;

@@ -114,7 +114,7 @@ impl RequestContext<'_> {
         let mut ids = cookies::values(self.headers, cookies::ROUND);
         let id = ids.next().and_then(|id| TicketId::parse(id).ok());
         let state = match id {
-            Some(id) => self.sso.tickets.take(&id).await,
+            Some(id) => self.sso.tickets.use_state(&id).await,
             None => Ok(None),
         };
         let Ok(state) = state else {

@@ -9,7 +9,7 @@ use castor_web::pages::{FactorFailure, FactorField};
 
 /// What somebody has shown.
 #[derive(Clone, Copy)]
-pub(crate) struct Typed<'a> {
+pub(crate) struct ShownFactor<'a> {
     pub(crate) text: &'a str,
     pub(crate) factor: Factor,
     pub(crate) field: FactorField,
@@ -21,7 +21,7 @@ pub(crate) struct Typed<'a> {
 pub(crate) fn failure(
     factors: &Factors,
     record: &Record,
-    typed: Typed<'_>,
+    typed: ShownFactor<'_>,
     shown: Shown,
 ) -> FactorFailure {
     match shown {
@@ -38,7 +38,7 @@ pub(crate) fn failure(
 }
 
 /// What a wrong code was meant to be.
-fn wrong(factors: &Factors, record: &Record, typed: Typed<'_>) -> FactorFailure {
+fn wrong(factors: &Factors, record: &Record, typed: ShownFactor<'_>) -> FactorFailure {
     // Passes and recovery codes look the same.
     let is_long = Code::read(typed.text).is_some();
     let may_be_pass = || record.recovery.is_empty() || factors.day_pass(record).is_some();
@@ -74,7 +74,7 @@ pub(crate) fn reason_for_program(
     text: &str,
     shown: Shown,
 ) -> Reason {
-    let typed = Typed {
+    let typed = ShownFactor {
         text,
         factor: Factor::Code,
         field: FactorField::Code,

@@ -17,7 +17,7 @@ use super::untold::{self, Untold};
 use super::{Carrier, FrontNotice, SessionEnd, Shared};
 use castor_config::clock;
 use castor_ops::audit::{Action, Event, masked};
-use castor_ops::outbound::{Call, CallError, Posted, Purpose, Target};
+use castor_ops::outbound::{CallError, OutboundRequest, Posted, Purpose, Target};
 
 /// Pause before the second attempt; each further pause is five times as long.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -113,7 +113,7 @@ impl Shared {
     /// Makes one attempt. Returns the result and its description.
     async fn send(&self, notice: &Notice, posted: Posted) -> (Outcome, String) {
         let sent = async {
-            let call = Call {
+            let call = OutboundRequest {
                 purpose: Purpose::Logout,
                 target: Target::parse(&notice.url)?,
                 reach: notice.reach,

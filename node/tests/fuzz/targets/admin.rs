@@ -79,7 +79,7 @@ pub fn admin(bytes: &[u8]) {
             *slot = None;
         }
         let world = slot.get_or_insert_with(World::start);
-        let asked = Asked::of(&request);
+        let asked = RequestKind::of(&request);
         let ask = if local { &world.socket } else { &world.ops };
         // An answer may contain all recent events, each with text from earlier requests.
         let is_audit = request.uri().path().starts_with("/cas/actuator/audit");
@@ -94,7 +94,7 @@ pub fn admin(bytes: &[u8]) {
 
 /// The kind of request.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Asked {
+enum RequestKind {
     /// The administration API.
     Admin,
     /// An actuator endpoint that requires the token or the socket.
@@ -106,7 +106,7 @@ enum Asked {
     Open,
 }
 
-impl Asked {
+impl RequestKind {
     fn of<B>(request: &Request<B>) -> Self {
         let path = request.uri().path();
         if path.starts_with("/admin/") {
@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    fn judge(&self, asked: Asked, may: bool, status: StatusCode, answer: &[u8]) {
+    fn judge(&self, asked: RequestKind, may: bool, status: StatusCode, answer: &[u8]) {
         let known = [200, 400, 401, 403, 404, 405, 413, 414, 415, 422, 423, 503];
         assert!(known.contains(&status.as_u16()), "{status}");
         let text = String::from_utf8_lossy(answer);
@@ -233,7 +233,7 @@ impl World {
         let left = self.sessions.iter().filter(|id| self.is_live(id)).count();
         if !may {
             assert!(
-                asked == Asked::Open || status != StatusCode::OK,
+                asked == RequestKind::Open || status != StatusCode::OK,
                 "let in without a token"
             );
             assert_eq!(left, SESSIONS, "ended without a token");
@@ -243,10 +243,10 @@ impl World {
                 "drained without a token"
             );
         }
-        if asked != (Asked::Guarded { ends: true }) && asked != Asked::Admin {
+        if asked != (RequestKind::Guarded { ends: true }) && asked != RequestKind::Admin {
             assert_eq!(left, SESSIONS, "ended by a request that ends none");
         }
-        if asked != Asked::Admin || status != StatusCode::OK {
+        if asked != RequestKind::Admin || status != StatusCode::OK {
             return;
         }
         let answer: serde_json::Value = serde_json::from_slice(answer).expect("JSON");

@@ -208,11 +208,11 @@ impl Stage {
         browser.post(router, path, fields).await
     }
 
-    async fn ask(&self, asked: &Asked) -> Answer {
+    async fn ask(&self, asked: &SentBy) -> Answer {
         let mut browser = Browser::new();
         match asked {
-            Asked::Url(url) => self.get(&mut browser, url).await,
-            Asked::Form(path, fields) => {
+            SentBy::Url(url) => self.get(&mut browser, url).await,
+            SentBy::Form(path, fields) => {
                 let fields = fields.iter().map(|(a, b)| (a.as_str(), b.as_str()));
                 self.post(&mut browser, path, &fields.collect::<Vec<_>>())
                     .await
@@ -221,7 +221,7 @@ impl Stage {
     }
 
     /// Sends a request that must be refused: by a page of Castor that leads nowhere, with a record, and at once.
-    pub(super) async fn refuses(&self, name: &str, asked: Asked) {
+    pub(super) async fn refuses(&self, name: &str, asked: SentBy) {
         // A machine that is busy with other tests may make the node unready for a moment.
         let handle = &self.cluster.nodes[0].handle;
         let is_ready = || handle.readiness() == Readiness::Ready;
@@ -246,7 +246,7 @@ impl Stage {
 }
 
 /// How a message is sent.
-pub(super) enum Asked {
+pub(super) enum SentBy {
     Url(String),
     Form(&'static str, Vec<(String, String)>),
 }
@@ -327,9 +327,9 @@ pub(super) fn signed(draft: Draft, key: &Credential) -> String {
 }
 
 /// A form with a message.
-pub(super) fn posted(path: &'static str, text: &str) -> Asked {
+pub(super) fn posted(path: &'static str, text: &str) -> SentBy {
     let fields = binding::post::fields(Kind::Request, text, None);
-    Asked::Form(path, fields)
+    SentBy::Form(path, fields)
 }
 
 /// The response in a page that sends its form by itself.

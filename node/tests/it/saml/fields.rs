@@ -9,7 +9,7 @@ use castor_saml::xml::Element;
 use jiff::{SignedDuration, Timestamp};
 
 use super::application::{
-    Asked, CONSUMER, REDIRECT_SSO, Stage, WIKI, curve_key, foreign_key, metadata, now, own_key,
+    CONSUMER, REDIRECT_SSO, SentBy, Stage, WIKI, curve_key, foreign_key, metadata, now, own_key,
     redirected, sent, stored_key, url,
 };
 use crate::util::Browser;
@@ -342,7 +342,7 @@ async fn a_definition_can_accept_requests_that_are_signed_with_sha1() {
         let weak = path.replace("rsa-sha256", "rsa-sha1");
         let weak = weak.replace("2001%2F04%2Fxmldsig-more", "2000%2F09%2Fxmldsig");
         assert_ne!(weak, path);
-        stage.refuses(says, Asked::Url(weak)).await;
+        stage.refuses(says, SentBy::Url(weak)).await;
         let events = stage.cluster.audit(0);
         assert!(
             events.last().unwrap().to_string().contains(says),

@@ -8,8 +8,8 @@ use base64::engine::general_purpose::STANDARD;
 use castor_saml::binding::Kind;
 
 use super::application::{
-    Asked, CONSUMER, POST_SSO, REDIRECT_SSO, Stage, WIKI, foreign_key, in_seconds, own_key, posted,
-    redirected, request, request_from, request_with, signed, url,
+    CONSUMER, POST_SSO, REDIRECT_SSO, SentBy, Stage, WIKI, foreign_key, in_seconds, own_key,
+    posted, redirected, request, request_from, request_with, signed, url,
 };
 use super::fields;
 use crate::util::Browser;
@@ -17,12 +17,12 @@ use crate::util::operators::Who;
 use crate::util::scene::encode;
 
 /// A redirect with the signature of the application.
-fn own(text: &str) -> Asked {
-    Asked::Url(redirected(REDIRECT_SSO, text, None, &own_key()))
+fn own(text: &str) -> SentBy {
+    SentBy::Url(redirected(REDIRECT_SSO, text, None, &own_key()))
 }
 
 /// The same for a request with other attributes.
-fn with(changes: &[(&str, &str)]) -> Asked {
+fn with(changes: &[(&str, &str)]) -> SentBy {
     let at = url(REDIRECT_SSO);
     let changes: Vec<_> = [("Destination", at.as_str())]
         .into_iter()
@@ -39,7 +39,7 @@ async fn nobody_else_can_write_a_request_of_an_application() {
     let unsigned = |text: &str| {
         let url =
             castor_saml::binding::redirect::url(REDIRECT_SSO, Kind::Request, text, None, None);
-        Asked::Url(url.unwrap())
+        SentBy::Url(url.unwrap())
     };
     let foreign = redirected(REDIRECT_SSO, &text, None, &foreign_key());
     let good = redirected(REDIRECT_SSO, &text, Some("here"), &own_key());
@@ -51,28 +51,28 @@ async fn nobody_else_can_write_a_request_of_an_application() {
     let cases = [
         ("unsigned", unsigned(&text)),
         ("unsigned form", posted(POST_SSO, request(POST_SSO).text())),
-        ("foreign key", Asked::Url(foreign)),
+        ("foreign key", SentBy::Url(foreign)),
         (
             "foreign key in a form",
             posted(POST_SSO, &signed(request(POST_SSO), &foreign_key())),
         ),
-        ("another message", Asked::Url(good.replace(&query, &other))),
+        ("another message", SentBy::Url(good.replace(&query, &other))),
         (
             "another relay state",
-            Asked::Url(good.replace("=here", "=there")),
+            SentBy::Url(good.replace("=here", "=there")),
         ),
         (
             "two messages",
-            Asked::Url(format!("{good}&{}", other.split('?').nth(1).unwrap())),
+            SentBy::Url(format!("{good}&{}", other.split('?').nth(1).unwrap())),
         ),
         (
             "a weak algorithm",
-            Asked::Url(good.replace("rsa-sha256", "rsa-sha1")),
+            SentBy::Url(good.replace("rsa-sha256", "rsa-sha1")),
         ),
-        ("no algorithm", Asked::Url(good.replace("SigAlg=", "x="))),
+        ("no algorithm", SentBy::Url(good.replace("SigAlg=", "x="))),
         (
             "half a signature",
-            Asked::Url(good.replace("Signature=", "x=")),
+            SentBy::Url(good.replace("Signature=", "x=")),
         ),
         ("changed form", posted(POST_SSO, &changed)),
         ("unknown application", own(unknown.text())),
@@ -101,7 +101,7 @@ async fn each_cause_has_its_own_reason() {
         ),
         (
             "saml_other_key",
-            Asked::Url(redirected(REDIRECT_SSO, &text, None, &foreign_key())),
+            SentBy::Url(redirected(REDIRECT_SSO, &text, None, &foreign_key())),
         ),
         ("saml_other_address", with(&[elsewhere])),
         (
@@ -147,7 +147,7 @@ async fn every_refusal_is_found_by_its_application_with_what_was_wrong() {
             own(other_way.write().text()),
             "in another way than HTTP-POST",
         ),
-        (Asked::Url(long), "RelayState is longer"),
+        (SentBy::Url(long), "RelayState is longer"),
         (
             own(&request(REDIRECT_SSO)
                 .text()
@@ -157,7 +157,7 @@ async fn every_refusal_is_found_by_its_application_with_what_was_wrong() {
     ];
     let operators = &stage.cluster.nodes[0].operators;
     for (asked, part) in cases {
-        let Asked::Url(url) = asked else {
+        let SentBy::Url(url) = asked else {
             panic!("a redirect")
         };
         stage.get(&mut Browser::new(), &url).await;
@@ -185,7 +185,7 @@ async fn responses_go_only_where_the_metadata_says() {
             .await;
         let unsolicited = "/cas/idp/profile/SAML2/Unsolicited/SSO?providerId=";
         let path = format!("{unsolicited}{}&shire={}", encode(WIKI), encode(consumer));
-        stage.refuses(consumer, Asked::Url(path)).await;
+        stage.refuses(consumer, SentBy::Url(path)).await;
     }
     let index = [
         ("AssertionConsumerServiceURL", ""),
@@ -202,7 +202,7 @@ async fn responses_go_only_where_the_metadata_says() {
         format!("?providerId={provider}&target={}", "x".repeat(3_000)),
     ] {
         stage
-            .refuses(&query, Asked::Url(format!("{unsolicited}{query}")))
+            .refuses(&query, SentBy::Url(format!("{unsolicited}{query}")))
             .await;
     }
 }
@@ -374,14 +374,14 @@ async fn no_message_takes_much_time_or_memory() {
     );
     stage.refuses("a bomb", own(&" ".repeat(1 << 20))).await;
     let wide: Vec<u8> = good.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let form = |name: &str, value: String| Asked::Form(POST_SSO, vec![(name.to_owned(), value)]);
+    let form = |name: &str, value: String| SentBy::Form(POST_SSO, vec![(name.to_owned(), value)]);
     let cases = [
         ("UTF-16", form("SAMLRequest", STANDARD.encode(wide))),
         ("no base64", form("SAMLRequest", "%%%".to_owned())),
         ("a response", form("SAMLResponse", STANDARD.encode(&good))),
         ("no message", form("x", String::new())),
         ("too much", form("SAMLRequest", "A".repeat(300_000))),
-        ("no query", Asked::Url(REDIRECT_SSO.to_owned())),
+        ("no query", SentBy::Url(REDIRECT_SSO.to_owned())),
     ];
     for (name, asked) in cases {
         stage.refuses(name, asked).await;
@@ -389,5 +389,5 @@ async fn no_message_takes_much_time_or_memory() {
     let state = "x".repeat(30_000);
     let text = request(REDIRECT_SSO).into_text();
     let long = redirected(REDIRECT_SSO, &text, Some(&state), &own_key());
-    stage.refuses("a long relay state", Asked::Url(long)).await;
+    stage.refuses("a long relay state", SentBy::Url(long)).await;
 }

@@ -6,7 +6,7 @@ use castor_saml::keys::Credential;
 use castor_saml::namespace::{ASSERTION, PROTOCOL};
 
 use super::application::{
-    Asked, CONSUMER, POST_SSO, REDIRECT_SSO, SIMPLE_SIGN_SSO, Stage, foreign_key, in_seconds,
+    CONSUMER, POST_SSO, REDIRECT_SSO, SIMPLE_SIGN_SSO, SentBy, Stage, foreign_key, in_seconds,
     own_key, posted, redirected, request, request_with, sent, signed, url,
 };
 use super::fields::{self, answered};
@@ -103,7 +103,8 @@ async fn a_posted_request_works_without_the_cookie_that_a_browser_keeps_back() {
     let mut browser = Browser::new();
     let router = &stage.cluster.nodes[0].router;
     browser.sign_in(router, "/cas/login").await;
-    let Asked::Form(path, fields) = posted(POST_SSO, &signed(request(POST_SSO), &own_key())) else {
+    let SentBy::Form(path, fields) = posted(POST_SSO, &signed(request(POST_SSO), &own_key()))
+    else {
         panic!("a form")
     };
     let fields: Vec<_> = fields
@@ -121,9 +122,9 @@ async fn a_signature_may_stand_beside_the_message() {
     let text = request(SIMPLE_SIGN_SSO).into_text();
     let form = |text: &str, state: &str, key: &Credential| {
         let fields = post::signed_fields(Kind::Request, text, Some(state), key).unwrap();
-        Asked::Form(SIMPLE_SIGN_SSO, fields)
+        SentBy::Form(SIMPLE_SIGN_SSO, fields)
     };
-    let Asked::Form(path, fields) = form(&text, "a+b &c", &own_key()) else {
+    let SentBy::Form(path, fields) = form(&text, "a+b &c", &own_key()) else {
         panic!("a form")
     };
     let mut pairs: Vec<_> = fields
@@ -153,7 +154,7 @@ async fn a_signature_may_stand_beside_the_message() {
         ("half a signature", changed[..3].to_vec()),
         ("unsigned", changed[..2].to_vec()),
     ] {
-        stage.refuses(name, Asked::Form(path, fields)).await;
+        stage.refuses(name, SentBy::Form(path, fields)).await;
     }
 }
 
@@ -202,7 +203,7 @@ async fn a_signature_that_nobody_asks_for_may_be_too_weak_but_not_wrong() {
     );
     assert_ne!(weak, good);
     for text in [&weak, &good] {
-        let Asked::Form(path, fields) = posted(POST_SSO, text) else {
+        let SentBy::Form(path, fields) = posted(POST_SSO, text) else {
             panic!("a form")
         };
         let fields: Vec<_> = fields

@@ -8,7 +8,7 @@ use castor_saml::xml::{Element, Limits, read};
 use jiff::SignedDuration;
 
 use super::application::{
-    Asked, POST_SLO, REDIRECT_SLO, REDIRECT_SSO, Stage, WIKI, carried, foreign_key, logout,
+    POST_SLO, REDIRECT_SLO, REDIRECT_SSO, SentBy, Stage, WIKI, carried, foreign_key, logout,
     metadata, now, own_key, posted, redirected, request, sent, signed,
 };
 use super::fields::{self, answered};
@@ -60,8 +60,8 @@ async fn a_forged_request_ends_no_session() {
     let mut expired = logout(name.clone(), &index, now());
     expired.not_on_or_after = Some(ago(2));
     let expired = expired.write().into_text();
-    let own = |text: &str| Asked::Url(redirected(REDIRECT_SLO, text, None, &own_key()));
-    let foreign = |text: &str| Asked::Url(redirected(REDIRECT_SLO, text, None, &foreign_key()));
+    let own = |text: &str| SentBy::Url(redirected(REDIRECT_SLO, text, None, &own_key()));
+    let foreign = |text: &str| SentBy::Url(redirected(REDIRECT_SLO, text, None, &foreign_key()));
     let by_form = |key| {
         posted(
             POST_SLO,
@@ -84,7 +84,7 @@ async fn a_forged_request_ends_no_session() {
         ("a request to sign in", own(request(REDIRECT_SLO).text())),
     ] {
         // The page would be the same without a session, so the browser with the session asks, too.
-        if let Asked::Url(url) = &asked {
+        if let SentBy::Url(url) = &asked {
             stage.get(&mut browser, url).await;
         }
         stage.refuses(what, asked).await;

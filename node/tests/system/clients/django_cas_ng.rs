@@ -9,7 +9,7 @@ use serde_json::json;
 use super::page::{blocks, filled};
 use crate::support::demo::Demo;
 use crate::support::program::{Program, bounded, client_file, free_ports, installed};
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 
 /// Creates the project, with the settings and URLs of the manual.
 fn write_project(folder: &Path, demo: &Demo, origin: &str) {
@@ -52,7 +52,7 @@ fn django_cas_ng_signs_in_with_attributes_and_hears_of_the_logout() {
     let _project = Program::start(&serve, folder.path(), port);
     let home = format!("http://{address}/");
 
-    let mut visitor = Visitor::new(&demo);
+    let mut visitor = CookieClient::new(&demo);
     let told = visitor.read(&home);
     assert_eq!(told["user"], json!(demo.cluster.username));
     assert_eq!(told["email"], "casuser@example.org");

@@ -10,7 +10,7 @@ use super::PROXIES;
 use super::page::{blocks, filled};
 use crate::support::demo::Demo;
 use crate::support::program::{Program, client_file, free_ports, installed};
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 
 /// Both applications of the manual, with the additions of the test.
 fn script_with_settings(demo: &Demo, port: &str, portal: &str, callback: &str) -> String {
@@ -70,7 +70,7 @@ fn http_cas_client_signs_in_proxies_and_hears_of_the_logout() {
     });
     let home = format!("http://127.0.0.1:{port}/home");
 
-    let mut visitor = Visitor::new(&demo);
+    let mut visitor = CookieClient::new(&demo);
     let told = visitor.read(&home);
     assert_eq!(told["user"], json!(demo.cluster.username));
     assert_eq!(told["attributes"]["mail"], "casuser@example.org");

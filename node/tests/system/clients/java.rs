@@ -13,7 +13,7 @@ use super::PROXIES;
 use super::page::{blocks, filled, printed, write_definition};
 use crate::support::demo::Demo;
 use crate::support::program::{Program, client_file, free_ports, installed};
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 
 /// The filter in the manual's settings that depends on the protocol.
 const VALIDATION: &str = "Cas30ProxyReceivingTicketValidationFilter";
@@ -203,11 +203,11 @@ fn java_clients_sign_in_with_attributes_and_hear_of_the_logout() {
     let _applications = start(root, &demo, ports);
 
     let guests = format!("{tomcat}/guests/");
-    let mut guest = Visitor::new(&demo);
+    let mut guest = CookieClient::new(&demo);
     assert_eq!(guest.read(&guests)["user"], json!(null));
     assert_eq!(guest.typed, 0, "nobody is asked");
 
-    let mut visitor = Visitor::new(&demo);
+    let mut visitor = CookieClient::new(&demo);
     // The portal calls `/behind` before the person opens it: an application gets the logout request for its newest
     // ticket.
     let paths = [

@@ -11,7 +11,7 @@ use super::page::{blocks, filled, printed};
 use crate::support::answer::Answer;
 use crate::support::demo::Demo;
 use crate::support::program::{Program, client_file, free_ports};
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 
 /// The user of Apache's processes when it is started as root.
 const USER: &str = "www-data";
@@ -144,7 +144,7 @@ const NOBODY: [&str; 3] = ["", "", ""];
 fn mod_auth_cas_is_told_attributes_and_hears_of_the_logout() {
     let demo = Demo::start();
     let apache = Apache::start(&demo);
-    let mut visitor = Visitor::new(&demo);
+    let mut visitor = CookieClient::new(&demo);
     let sites = [&apache.site, &apache.saml];
     for site in sites {
         let page = visitor.visit(&format!("{site}/app/"));
@@ -167,11 +167,11 @@ fn mod_auth_cas_lets_guests_in_by_gateway_and_knows_who_has_signed_in() {
     let apache = Apache::start(&demo);
     for site in [&apache.site, &apache.saml] {
         let guests = format!("{site}/guests/");
-        let mut guest = Visitor::new(&demo);
+        let mut guest = CookieClient::new(&demo);
         assert_eq!(attributes(&guest.visit(&guests)), NOBODY, "{site}");
         assert_eq!(guest.typed, 0, "nobody is asked: {site}");
 
-        let mut person = Visitor::new(&demo);
+        let mut person = CookieClient::new(&demo);
         person.sign_in();
         assert_eq!(attributes(&person.visit(&guests)), EVERYTHING, "{site}");
         assert_eq!(person.typed, 1, "{site}");

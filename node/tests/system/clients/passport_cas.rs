@@ -8,7 +8,7 @@ use serde_json::json;
 use super::page::{blocks, filled};
 use crate::support::demo::Demo;
 use crate::support::program::{Program, free_ports, installed};
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 
 #[test]
 fn passport_cas_signs_in_with_attributes() {
@@ -28,7 +28,7 @@ fn passport_cas_signs_in_with_attributes() {
         .env("PORT", port.to_string());
     let _application = Program::start(&serve, folder.path(), port);
 
-    let mut visitor = Visitor::new(&demo);
+    let mut visitor = CookieClient::new(&demo);
     visitor.sign_in();
     let told = visitor.read(&format!("{origin}/"));
     assert_eq!(told["user"], json!(demo.cluster.username));

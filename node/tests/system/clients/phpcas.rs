@@ -9,7 +9,7 @@ use serde_json::json;
 use super::page::{blocks, filled, printed};
 use crate::support::demo::Demo;
 use crate::support::program::{Program, client_file, free_ports};
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 
 /// Starts a page that uses `version` of the protocol and accepts tickets from `proxy`. Returns its URL.
 pub(crate) fn page(demo: &Demo, version: &str, proxy: &str, folder: &Path) -> (Program, String) {
@@ -74,7 +74,7 @@ fn script_with_settings(demo: &Demo, version: &str, proxy: &str, origin: &str) -
 #[test]
 fn phpcas_signs_in_with_attributes_and_hears_of_the_logout() {
     let demo = Demo::start();
-    let mut visitor = Visitor::new(&demo);
+    let mut visitor = CookieClient::new(&demo);
     let mut pages = Vec::new();
     for version in ["2.0", "3.0", "S1"] {
         let folder = tempfile::tempdir().expect("a folder");
@@ -100,10 +100,10 @@ fn phpcas_knows_guests_and_people_by_gateway() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_program, home) = page(&demo, "3.0", "", folder.path());
     let guests = format!("{home}guests");
-    let mut guest = Visitor::new(&demo);
+    let mut guest = CookieClient::new(&demo);
     assert_eq!(guest.read(&guests)["user"], json!(null));
     assert_eq!(guest.typed, 0, "nobody is asked");
-    let mut person = Visitor::new(&demo);
+    let mut person = CookieClient::new(&demo);
     person.sign_in();
     let told = person.read(&guests);
     assert_eq!(told["user"], json!(demo.cluster.username));

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::page::{blocks, filled};
 use crate::support::demo::Demo;
 use crate::support::program::{Program, bounded, client_file, free_ports, installed};
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 
 #[test]
 fn flask_with_python_cas_signs_in_and_hears_of_the_logout() {
@@ -26,7 +26,7 @@ fn flask_with_python_cas_signs_in_and_hears_of_the_logout() {
     let _application = Program::start(&serve, folder.path(), port);
 
     let home = format!("{origin}/");
-    let mut visitor = Visitor::new(&demo);
+    let mut visitor = CookieClient::new(&demo);
     visitor.sign_in();
     let told = visitor.read(&home);
     assert_eq!(told["user"], json!(demo.cluster.username));

@@ -39,8 +39,8 @@ pub(crate) struct Seen {
 /// Lets people use `front` while `work` runs.
 pub(crate) fn watch(demo: &mut Demo, front: &str, app: &str, work: impl FnOnce(&mut Demo)) -> Seen {
     let done = AtomicBool::new(false);
-    let crowd: Vec<Visit<'_>> = (0..PEOPLE)
-        .map(|_| Visit {
+    let crowd: Vec<PersonAtApplication<'_>> = (0..PEOPLE)
+        .map(|_| PersonAtApplication {
             person: demo.person(),
             application: demo.person(),
             front,
@@ -78,7 +78,7 @@ impl Drop for Finally<'_> {
 }
 
 /// One person, with the application that checks the tickets.
-struct Visit<'a> {
+struct PersonAtApplication<'a> {
     person: Person,
     application: Person,
     front: &'a str,
@@ -87,7 +87,7 @@ struct Visit<'a> {
     seen: Seen,
 }
 
-impl Visit<'_> {
+impl PersonAtApplication<'_> {
     fn go_on(mut self) -> Seen {
         while !self.is_over() {
             self.person.cookies.clear();

@@ -14,7 +14,7 @@ const STEPS: usize = 32;
 const TOLD: Duration = Duration::from_secs(30);
 
 /// Stores the cookies of each host and port separately, unlike a browser, so that the applications do not interfere.
-pub(crate) struct Visitor {
+pub(crate) struct CookieClient {
     jars: BTreeMap<String, Person>,
     somebody: Person,
     front: String,
@@ -24,7 +24,7 @@ pub(crate) struct Visitor {
     pub(crate) typed: usize,
 }
 
-impl Visitor {
+impl CookieClient {
     pub(crate) fn new(demo: &Demo) -> Self {
         Self {
             jars: BTreeMap::new(),

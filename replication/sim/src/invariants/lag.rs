@@ -14,12 +14,12 @@ use crate::world::{Life, Node, Seen, World};
 pub(super) struct Lag {
     ring_max: u64,
     /// By (origin, peer).
-    places: BTreeMap<(Life, Life), Place>,
+    places: BTreeMap<(Life, Life), StreamPosition>,
 }
 
 /// How far a peer has come in the stream of an origin.
 #[derive(Default)]
-struct Place {
+struct StreamPosition {
     /// The last change that it has acknowledged.
     has: u64,
     /// The stream has skipped changes that the peer lacks. Until they are repaired, only the engine knows how
@@ -34,7 +34,7 @@ struct Place {
     settled: u64,
 }
 
-impl Place {
+impl StreamPosition {
     /// The stream goes on after skipped changes. A peer that has nothing at all gets them from others as
     /// well.
     fn pass_over(&mut self) {
@@ -55,7 +55,13 @@ impl Lag {
     }
 
     /// The least and the greatest lag that fit what the peer has acknowledged.
-    fn expected(&self, world: &World, i: usize, node: &Node, place: &Place) -> Option<(u64, u64)> {
+    fn expected(
+        &self,
+        world: &World,
+        i: usize,
+        node: &Node,
+        place: &StreamPosition,
+    ) -> Option<(u64, u64)> {
         let head = node.engine.stream_head();
         let age = |seq| Some(world.mono(i).saturating_sub(node.made_at(seq)?));
         if let Some(owed) = place.owed {

@@ -8,7 +8,7 @@ use castor_proto::ids::Member;
 use castor_proto::ticket::TicketBody;
 
 use super::{Answer, Step, Workload};
-use crate::ledger::{Asked, Seems, Session, Ticket, Use, What};
+use crate::ledger::{OpenRequest, Seems, Session, Ticket, Use, What};
 use crate::world::{Life, MS, Node, World, is_valid};
 
 /// How many uses of a session are remembered.
@@ -43,7 +43,7 @@ impl Workload {
         answers
     }
 
-    fn enter(&mut self, world: &mut World, asked: &Asked, reply: &Reply) -> Option<usize> {
+    fn enter(&mut self, world: &mut World, asked: &OpenRequest, reply: &Reply) -> Option<usize> {
         match (&asked.what, reply) {
             (What::Create(parent), Reply::Created(Ok(created))) => {
                 Some(self.signed_in(world, asked, *parent, created))
@@ -94,7 +94,7 @@ impl Workload {
     fn signed_in(
         &mut self,
         world: &World,
-        asked: &Asked,
+        asked: &OpenRequest,
         parent: Option<usize>,
         created: &Created,
     ) -> usize {
@@ -109,7 +109,7 @@ impl Workload {
     fn created(
         &self,
         world: &World,
-        asked: &Asked,
+        asked: &OpenRequest,
         parent: Option<usize>,
         body: &Arc<TicketBody>,
         missing: usize,
@@ -138,7 +138,7 @@ impl Workload {
     fn issued(
         &mut self,
         world: &World,
-        asked: &Asked,
+        asked: &OpenRequest,
         session: usize,
         body: &Arc<TicketBody>,
     ) -> usize {
@@ -177,7 +177,7 @@ impl Workload {
     }
 
     /// The other nodes have answered. Now the session is used or refused.
-    fn looked_up(&mut self, world: &mut World, asked: &Asked, no: usize, seemed: Seems) {
+    fn looked_up(&mut self, world: &mut World, asked: &OpenRequest, no: usize, seemed: Seems) {
         let Some(process) = world.nodes[asked.node]
             .as_ref()
             .filter(|node| node.life == asked.life)
@@ -231,7 +231,7 @@ impl Workload {
     }
 }
 
-fn use_of(world: &World, asked: &Asked) -> Use {
+fn use_of(world: &World, asked: &OpenRequest) -> Use {
     Use {
         asked: asked.at,
         answered: world.now,

@@ -19,7 +19,7 @@ use castor_engine::{Command, Liveness, NewReusable, NewSingleUse, Reply};
 use castor_proto::delta::DestroyReason;
 use castor_proto::ticket::{Payload, Pgt, Principal, Pt, TicketKind};
 
-use crate::ledger::{Asked, CodeNo, Ledger, Seems, SessionNo, TicketNo, What};
+use crate::ledger::{CodeNo, Ledger, OpenRequest, Seems, SessionNo, TicketNo, What};
 use crate::plan::{Flavour, Plan};
 use crate::random::Random;
 use crate::world::{MS, World};
@@ -30,7 +30,7 @@ const LONG_MS: u64 = 28_800_000;
 /// An answer with its question.
 pub struct Answer {
     /// The question.
-    pub asked: Asked,
+    pub asked: OpenRequest,
     /// The answer.
     pub reply: Reply,
     /// The index in the ledger, if something was created.
@@ -231,7 +231,7 @@ impl Workload {
         self.ledger.operations += 1;
         // The engine may notice a pause with this very request, and is then no longer ready.
         let ready = ready && world.is_ready(node);
-        let asked = Asked {
+        let asked = OpenRequest {
             node,
             life,
             ready,

@@ -4,7 +4,7 @@
 use castor_engine::Command;
 
 use super::{Step, Workload, believed_alive};
-use crate::ledger::{Asked, SessionNo, What};
+use crate::ledger::{OpenRequest, SessionNo, What};
 use crate::world::{MS, World};
 
 /// The number of the first refresh token.
@@ -71,7 +71,7 @@ impl Workload {
     pub(super) fn refreshed(
         &mut self,
         world: &World,
-        asked: &Asked,
+        asked: &OpenRequest,
         (grant, shown): (SessionNo, u64),
         next: u64,
     ) {

@@ -6,7 +6,7 @@ use castor_documents::Stamp;
 use castor_proto::ids::NodeName;
 use proptest::prelude::*;
 
-use super::super::kept;
+use super::super::versions_kept;
 use super::*;
 use castor_config::clock::Rng;
 

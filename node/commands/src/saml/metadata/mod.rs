@@ -25,7 +25,7 @@ use castor_saml::metadata::{self, LENGTH_MAX};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 
-use super::Asked;
+use super::NodeAndFormat;
 use crate::client::{Client, NodeArgs, read_answer};
 use crate::doctor::ask;
 use crate::{Done, Failure, print, print_json};
@@ -69,7 +69,7 @@ pub(super) struct CheckArgs {
     #[arg(long, value_name = "FILE", requires = "copy")]
     certificate: Option<PathBuf>,
     #[command(flatten)]
-    asked: Asked,
+    asked: NodeAndFormat,
 }
 
 pub(super) fn run(command: &MetadataCommand) -> Done {

@@ -21,7 +21,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::copy::{Kept, Packed, Validators};
+use crate::copy::{CheckedText, Packed, Validators};
 use crate::tests::{OTHER_SIGNER, SIGNER, definition, entity, group, now, signed, snapshot};
 use castor_cluster::documents::{Change, SAML_METADATA};
 use castor_cluster::testing::{Node, Site, until};
@@ -438,7 +438,7 @@ async fn applications_stay_while_a_new_copy_is_on_its_way() {
     follower.look(now()).await;
     let feed = Feed::all_in(&follower.services).into_keys().next().unwrap();
     let text = entity(WIKI, NEW, 5).into_text();
-    let kept = Kept {
+    let kept = CheckedText {
         packed: Packed::new(text.as_bytes()),
         validity: Validity::default(),
         extract: None,

@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::access::Actor;
 use super::{Admin, Hindrance};
-use castor_api::Refused;
+use castor_api::ErrorAnswer;
 use castor_api::lifecycle::{State as Now, Stopping, Upgrade};
 use castor_api::members::{Members, Removed};
 use castor_api::status::{Member, Status};
@@ -36,7 +36,7 @@ impl Admin {
 /// An error as JSON, with what to do.
 pub(crate) fn refusal(code: StatusCode, says: impl Into<String>) -> Response {
     let error = Some(says.into());
-    (code, Json(Refused { error })).into_response()
+    (code, Json(ErrorAnswer { error })).into_response()
 }
 
 pub(super) fn not_now(error: RequestError) -> Response {

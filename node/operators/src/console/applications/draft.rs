@@ -88,7 +88,7 @@ impl SignedInRequest {
 
     /// The versions of a stored definition, the latest last.
     pub(super) fn versions(&self, key: &str) -> Vec<Version> {
-        let Some(documents) = self.site.admin.kept() else {
+        let Some(documents) = self.site.admin.cluster_documents() else {
             return Vec::new();
         };
         documents

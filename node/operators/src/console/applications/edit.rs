@@ -30,7 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) async fn show(Path(id): Path<String>, request: SignedInRequest) -> Response {
     if id == "new" {
-        if !request.role.is_admin() || request.site.admin.kept().is_none() {
+        if !request.role.is_admin() || request.site.admin.cluster_documents().is_none() {
             return request.go(PATH);
         }
         let draft = Draft::new(&request).await;
@@ -172,7 +172,7 @@ async fn page(request: &SignedInRequest, draft: Draft, shown: Shown) -> Response
             is_new,
             is_closed => !is_new && Fields::of(&draft.base).is_closed(),
             server => server(request),
-            may_edit => may_see && request.site.admin.kept().is_some(),
+            may_edit => may_see && request.site.admin.cluster_documents().is_some(),
             file => shown.file,
             changed => latest.map(|latest| context! { by => latest.by(), when => latest.stamp().ms }),
         },
@@ -355,7 +355,7 @@ impl SignedInRequest {
         changes: Vec<Change>,
     ) -> Result<Saved, ChangeRefusal> {
         let (admin, actor) = (self.site.admin.clone(), self.actor());
-        let Some(documents) = admin.kept().cloned() else {
+        let Some(documents) = admin.cluster_documents().cloned() else {
             return Err(ChangeRefusal::NotReady);
         };
         let mut in_force = self.site.sso.services.changes();

@@ -131,7 +131,7 @@ async fn list(request: SignedInRequest) -> Response {
                 search => format!("search={}&", form::encode(search)),
             },
             deleted => deleted(&request),
-            keeps => request.site.admin.kept().is_some(),
+            keeps => request.site.admin.cluster_documents().is_some(),
             search,
             trial,
         },
@@ -177,7 +177,7 @@ fn row(snapshot: &Snapshot, service: &RegisteredService) -> Value {
 
 /// Definitions that somebody has deleted, the latest first.
 fn deleted(request: &SignedInRequest) -> Vec<Value> {
-    let Some(documents) = request.site.admin.kept() else {
+    let Some(documents) = request.site.admin.cluster_documents() else {
         return Vec::new();
     };
     let versions = documents.versions().read();

@@ -11,7 +11,7 @@ use castor_ops::audit::Action;
 use castor_services::RegisteredService;
 use castor_services::address::overshadowing;
 use castor_services::definition::{Protocol, hide_secrets};
-use castor_services::demand::{Demand, Why};
+use castor_services::factor_policy::{Demand, Why};
 use castor_services::oidc::names;
 use castor_services::registry::{Snapshot, Uncovered};
 use castor_services::release::Released;

@@ -74,7 +74,7 @@ fn shown(value: &str) -> String {
 impl SignedInRequest {
     /// The versions of a setting, the latest last.
     fn setting(&self, key: &str) -> Vec<Version> {
-        let Some(documents) = self.site.admin.kept() else {
+        let Some(documents) = self.site.admin.cluster_documents() else {
             return Vec::new();
         };
         documents
@@ -114,7 +114,7 @@ async fn list(request: SignedInRequest) -> Response {
     let keys = keys().into_iter().filter(fits).map(|spec| {
         context! { key => spec.key.as_str(), doc => words(&spec.doc), value => value(&spec.key) }
     });
-    let rows = request.site.admin.kept().map(|documents| {
+    let rows = request.site.admin.cluster_documents().map(|documents| {
         let versions = documents.versions().read();
         let set = versions.of_kind(SETTING).map(|version| {
             context! {
@@ -187,7 +187,7 @@ fn page(request: &SignedInRequest, key: &str, typed: Option<&str>, refused: &str
             seen => request.seen_setting(key),
             rows => rows.collect::<Vec<_>>(),
             refused,
-            keeps => request.site.admin.kept().is_some(),
+            keeps => request.site.admin.cluster_documents().is_some(),
         },
     )
 }

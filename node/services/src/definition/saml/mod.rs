@@ -15,7 +15,7 @@ use super::lifetimes::seconds;
 use super::reader::Fields;
 use super::scripted;
 use crate::contexts::Context;
-use crate::demand::FactorPolicy;
+use crate::factor_policy::FactorPolicy;
 use crate::factors::Factor;
 use crate::pattern::Pattern;
 use crate::saml::{LogoutBinding, LogoutTerms, Omitted, SamlTerms};

@@ -35,7 +35,7 @@ fn terms(extra: &str) -> OidcTerms {
     client(URI, extra).oidc.unwrap().as_ref().clone()
 }
 
-fn told(service: &RegisteredService, scopes: &[&str]) -> (String, Json) {
+fn subject_and_claims(service: &RegisteredService, scopes: &[&str]) -> (String, Json) {
     let scopes: Vec<String> = scopes.iter().map(|&scope| scope.to_owned()).collect();
     let told = service.tell(&person(), &scopes, &Names::default()).unwrap();
     (told.subject, told.claims.into())
@@ -68,11 +68,11 @@ fn an_export_with_every_field_has_nothing_to_tell() {
     // Scopes bring their claims, whatever the release policy says.
     let claims = value!({ "email": "M.Lee@example.edu" });
     assert_eq!(
-        told(&service, &["openid", "email", "phone"]),
+        subject_and_claims(&service, &["openid", "email", "phone"]),
         ("mLee7".to_owned(), claims)
     );
     assert_eq!(
-        told(&service, &["email"]).1,
+        subject_and_claims(&service, &["email"]).1,
         value!({}),
         "no OpenID Connect"
     );
@@ -97,7 +97,7 @@ fn an_oauth_client_of_an_older_server_loads() {
     assert!(!service.takes_redirect_uri("https://erp.example.edu/control/main"));
     assert!(!service.takes_redirect_uri("https://erpxexample.edu:8443/control/main"));
     let claims = value!({ "mail": "M.Lee@example.edu", "role": ["staff", "R&D"] });
-    assert_eq!(told(&service, &[]).1, claims);
+    assert_eq!(subject_and_claims(&service, &[]).1, claims);
 }
 
 #[test]
@@ -120,9 +120,9 @@ fn scopes_and_other_policies_can_be_mixed() {
     assert_eq!(report, Report::default());
     let groups = value!(["cn=lab,ou=physics,o=x", "plain"]);
     let all = value!({ "preferred_username": "M.Lee@example.edu", "memberOf": groups });
-    assert_eq!(told(&service, &["openid", "profile"]).1, all);
+    assert_eq!(subject_and_claims(&service, &["openid", "profile"]).1, all);
     assert_eq!(
-        told(&service, &["openid"]).1,
+        subject_and_claims(&service, &["openid"]).1,
         value!({ "memberOf": groups })
     );
     assert!(service.takes_redirect_uri("https://hub-test.example.edu/hub/oauth_callback"));
@@ -140,12 +140,15 @@ fn own_scopes_have_their_claims() {
     let service = client(URI, &format!("{scopes}{}", policy("CustomScope", own)));
     let roles = value!(["staff", "R&D"]);
     let claims = value!({ "job": roles, "email": "M.Lee@example.edu" });
-    assert_eq!(told(&service, &["openid", "lab", "email"]).1, claims);
-    assert_eq!(told(&service, &["openid"]).1, value!({}));
+    assert_eq!(
+        subject_and_claims(&service, &["openid", "lab", "email"]).1,
+        claims
+    );
+    assert_eq!(subject_and_claims(&service, &["openid"]).1, value!({}));
     let free = policy("ScopeFree", r#""allowedAttributes": ["role"]"#);
     let service = client(URI, &format!("{scopes}{free}"));
     assert_eq!(
-        told(&service, &["openid", "other"]).1,
+        subject_and_claims(&service, &["openid", "other"]).1,
         value!({ "role": roles })
     );
     let (service, _) = read_client(OAUTH, URI, &free);

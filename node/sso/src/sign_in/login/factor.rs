@@ -12,7 +12,7 @@ use super::attempt::{Half, attempt_cookie};
 use super::let_in::{Authenticated, PageBefore, Wishes};
 use crate::factors::kinds::{self, Answer, Asking};
 use crate::factors::{Factors, Record, Shown};
-use crate::sign_in::refused_factor::{self, Typed};
+use crate::sign_in::refused_factor::{self, ShownFactor};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_cluster::tickets::Earlier;
 use castor_ops::audit::{Action, Why};
@@ -114,7 +114,7 @@ impl RequestContext<'_> {
             }
             _ => {}
         }
-        let typed = Typed {
+        let typed = ShownFactor {
             text: &proof.text,
             factor,
             field: proof.field,

@@ -21,7 +21,7 @@ use super::LIMIT;
 use super::applications::{run, start_apache, start_shibd, write_files};
 use crate::support::demo::Demo;
 use crate::support::program::{Program, client_file, free_ports};
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 use crate::support::wait;
 
 const MD: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.0:metadata");
@@ -185,7 +185,7 @@ fn the_release_tests_of_swamid_get_exactly_their_attributes() {
     let _programs = start_shibboleth(&demo, root, port, &map);
     join(&demo, root, &origin, &map);
 
-    let mut visitor = Visitor::named(&demo, "ada", PASSWORD);
+    let mut visitor = CookieClient::named(&demo, "ada", PASSWORD);
     let mut seen = BTreeMap::new();
     for service in &services {
         let handler = format!("{origin}/{}/Shibboleth.sso", service.name);

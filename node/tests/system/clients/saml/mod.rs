@@ -11,7 +11,7 @@ mod shibboleth;
 use std::time::Duration;
 
 use crate::support::demo::Demo;
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 use crate::support::wait;
 use crate::support::webdriver::{Browser, Look};
 use applications::{Application, Applications, run};
@@ -22,7 +22,7 @@ const AGAIN: Duration = Duration::from_secs(2);
 const MAIL: &str = "casuser@example.org";
 
 /// The two applications of the demo, which speak CAS.
-fn cas_applications(demo: &Demo, visitor: &mut Visitor) -> [String; 2] {
+fn cas_applications(demo: &Demo, visitor: &mut CookieClient) -> [String; 2] {
     let first = demo.cluster.app.clone();
     let page = visitor.visit(&first);
     let (_, link) = page
@@ -34,7 +34,7 @@ fn cas_applications(demo: &Demo, visitor: &mut Visitor) -> [String; 2] {
 }
 
 /// Opens a page of each application, which must know the person then.
-fn visit(applications: &[&Application], visitor: &mut Visitor) {
+fn visit(applications: &[&Application], visitor: &mut CookieClient) {
     for application in applications {
         let page = visitor.visit(&application.home());
         let seen = (page.status.as_u16(), page.header("x-seen-mail"));
@@ -43,7 +43,7 @@ fn visit(applications: &[&Application], visitor: &mut Visitor) {
 }
 
 /// Waits until none of the applications knows the person any more.
-fn until_forgotten(applications: &[&Application], visitor: &mut Visitor) {
+fn until_forgotten(applications: &[&Application], visitor: &mut CookieClient) {
     for application in applications {
         let what = format!("{} ends its session", application.name);
         wait::until(&what, LIMIT, || {
@@ -64,7 +64,7 @@ fn saml_and_cas_applications_share_one_sign_in_and_one_sign_out() {
     let applications = Applications::start(&demo);
     moving::takes_over_names(&demo, &applications.python3_saml);
 
-    let mut visitor = Visitor::new(&demo);
+    let mut visitor = CookieClient::new(&demo);
     let guest = visitor.visit(&applications.python3_saml.url("/guests"));
     assert!(guest.body.contains("NoPassive"), "{}", guest.body);
     assert_eq!(visitor.typed, 0, "a passive request shows no page");
@@ -145,7 +145,7 @@ fn chromium_signs_in_and_out(demo: &Demo, applications: &Applications) {
 
 /// The first node takes the request and dies, the second shows the login page, the third takes the password.
 fn one_sign_in_uses_three_nodes(demo: &mut Demo, applications: &Applications) {
-    let mut visitor = Visitor::new(demo);
+    let mut visitor = CookieClient::new(demo);
     let nodes: Vec<_> = demo.cluster.nodes.iter().map(|n| n.url.clone()).collect();
     let home = applications.pysaml2.home();
     let asked = visitor.get(&home).header("location").to_owned();

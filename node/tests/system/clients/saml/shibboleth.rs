@@ -9,7 +9,7 @@ use super::applications::Application;
 use crate::support::answer::unescaped;
 use crate::support::demo::Demo;
 use crate::support::person::encode;
-use crate::support::visitor::Visitor;
+use crate::support::visitor::CookieClient;
 use crate::support::wait;
 
 const MULTI_FACTOR: &str = "https://refeds.org/profile/mfa";
@@ -23,7 +23,7 @@ fn between<'a>(text: &'a str, before: &str, after: &str) -> &'a str {
 }
 
 pub(super) fn takes_a_signature_beside_the_request(demo: &Demo, application: &Application) {
-    let mut visitor = Visitor::new(demo);
+    let mut visitor = CookieClient::new(demo);
     let target = encode(&application.home());
     let url = application.url(&format!("/Shibboleth.sso/SimpleSign?target={target}"));
     let form = visitor.get(&url);
@@ -37,7 +37,7 @@ pub(super) fn takes_a_signature_beside_the_request(demo: &Demo, application: &Ap
 
 pub(super) fn gets_the_second_factor_that_it_asks_for(demo: &Demo, application: &Application) {
     let person = demo.cluster.factors.as_ref().expect("a user with a factor");
-    let mut visitor = Visitor::named(demo, &person.username, &person.password);
+    let mut visitor = CookieClient::named(demo, &person.username, &person.password);
     let (class, target) = (encode(MULTI_FACTOR), encode(&application.home()));
     let query = format!("authnContextClassRef={class}&target={target}");
     let asked = visitor.visit(&application.url(&format!("/Shibboleth.sso/Login?{query}")));

@@ -1,7 +1,7 @@
 //! Keys that demand a certain way to sign in, or a feature that Castor does not have. The latter are refused when
 //! ignoring them would admit people or release attributes by mistake; otherwise they lead to a warning.
 
-use super::super::demand::{FactorPolicy, Trigger};
+use super::super::factor_policy::{FactorPolicy, Trigger};
 use super::super::factors::Factor;
 use super::super::handlers::Handlers;
 use super::super::pattern::{Extent, Pattern};

@@ -14,7 +14,7 @@ use crate::client::{Client, NodeArgs, read_answer};
 use crate::table::harmless;
 use crate::{Failure, say};
 use castor_api::documents::Documents;
-use castor_api::saml::Told;
+use castor_api::saml::SamlTrial;
 use castor_config::words::count_of;
 use castor_config::{Config, Live, Loaded as LoadedConfig, Settings, Shared};
 use castor_services::before::Missing;
@@ -131,7 +131,7 @@ pub(super) fn name_at(
     client: &Client,
     entity_id: &str,
     person: &Principal,
-) -> anyhow::Result<Told> {
+) -> anyhow::Result<SamlTrial> {
     let visit = json!({
         "application": entity_id,
         "user": person.id,
