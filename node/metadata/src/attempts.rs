@@ -45,6 +45,7 @@ struct Attempt {
 
 #[derive(Debug)]
 struct Failed {
+    url: String,
     first: Timestamp,
     last: Timestamp,
     failure: Failure,
@@ -161,9 +162,16 @@ impl Attempts {
                 attempt.pause = Some(pause);
             }
         }
+        // An answer about one application says nothing about the refused answer about another.
+        let stays = |one: &Failed| one.failure.is_refusal && one.url != url;
+        let is_refusal = outcome.as_ref().is_err_and(|failure| failure.is_refusal);
+        if !is_refusal && inner.failures.get(&source).is_some_and(stays) {
+            return;
+        }
         let before = inner.failures.remove(&source);
         if let Err(failure) = outcome {
             let failed = Failed {
+                url: url.to_owned(),
                 first: before.map_or(now, |before| before.first),
                 last: now,
                 failure,
@@ -273,6 +281,20 @@ mod tests {
             let known = || attempts.begin("known", pace(0, false), now);
             assert!(matches!(known(), Turn::Now(_)));
             assert!(matches!(known(), Turn::Later));
+        }
+    }
+
+    #[test]
+    fn a_refusal_stays_until_the_same_application_gets_a_good_answer() {
+        let attempts = Attempts::default();
+        let refusal = Failure {
+            why: "it is older than the last one".to_owned(),
+            is_refusal: true,
+        };
+        attempts.end((URL.to_owned(), "wiki"), Err(refusal), minute(0));
+        for (url, problems) in [("shop", 1), ("wiki", 0)] {
+            attempts.end((URL.to_owned(), url), Ok(Outcome::Fetched), minute(1));
+            assert_eq!(attempts.problems().len(), problems, "{url}");
         }
     }
 

@@ -33,6 +33,16 @@ pub(crate) fn refresh(
     }
     for copy in copies {
         let before = known.and_then(|known| known.copies.get(&copy.url));
+        if let Some(before) = before.filter(|one| one.is_refused && one.copy.digest == copy.digest)
+        {
+            let read = Read {
+                copy,
+                ..before.clone()
+            };
+            state.copies.insert(read.copy.url.clone(), read);
+            continue;
+        }
+        let mut is_whole = false;
         let is_same = |before: &&Read| before.is_current && before.copy.digest == copy.digest;
         let read = before
             .filter(is_same)
@@ -41,6 +51,7 @@ pub(crate) fn refresh(
             // An answer about one application says nothing about another.
             let is_wanted = |id: &str| wanted(id) && feed.url_of(id).as_ref() == Some(&copy.url);
             let text = documents.and_then(|documents| copy.text(documents.versions()));
+            is_whole = text.is_some();
             let text = text.ok_or("a part of it is still on its way from another node");
             feed.accept(&text?, copy.extract.as_ref(), now, is_wanted)
                 .map(Arc::new)
@@ -58,6 +69,8 @@ pub(crate) fn refresh(
             copy,
             entities,
             is_current,
+            // After a change of keys there are thousands of these.
+            is_refused: !is_current && is_whole && state.is_asked && state.problem.is_none(),
         };
         state.copies.insert(read.copy.url.clone(), read);
     }

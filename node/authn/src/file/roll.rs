@@ -69,7 +69,7 @@ impl Roll {
         let disabled = users.names().filter(|name| !users.keeps(name));
         let now = clock::timer_now();
         let inside = Inside {
-            people: users.kept().collect(),
+            people: users.users_with_sessions().collect(),
             left: disabled.map(|name| (name.to_owned(), now)).collect(),
             ..Inside::default()
         };
@@ -140,7 +140,7 @@ impl Roll {
         let lately: Vec<_> = this.left.extract_if(.., is_late).collect();
         let of = of + lately.len();
         new.extend(lately);
-        this.people = users.kept().collect();
+        this.people = users.users_with_sessions().collect();
         if !users.is_blank && are_few(new.len() + old.len(), of) {
             // Most are back. The others may still come.
             this.left.extend(old.into_keys().map(|name| (name, now)));

@@ -224,7 +224,7 @@ impl LdapAuthenticator {
     /// The principal for an entry that was found by the name `typed`; `None` if the entry has no user name.
     pub fn principal(&self, person: &Person, typed: &str) -> Option<Principal> {
         let id = self.id(&person.entry, typed)?;
-        let attributes = bounded(self.attributes_of(person), &id);
+        let attributes = bounded(self.attributes_in(person), &id);
         Some(Principal { id, attributes })
     }
 
@@ -298,7 +298,7 @@ impl LdapAuthenticator {
         self.named_by.is_empty() || values.any(is_id)
     }
 
-    fn attributes_of(&self, person: &Person) -> Attributes {
+    fn attributes_in(&self, person: &Person) -> Attributes {
         let told = self
             .attributes
             .iter()
@@ -326,7 +326,7 @@ impl LdapAuthenticator {
         match self.directory.look_up(&composed(id)).await {
             // A directory may treat different names as equal, so the name of the entry is compared here.
             Ok(Lookup::Found(person)) if !self.is_named(&person.entry, id) => Ok(Attributes::new()),
-            Ok(Lookup::Found(person)) => Ok(self.attributes_of(&person)),
+            Ok(Lookup::Found(person)) => Ok(self.attributes_in(&person)),
             Ok(Lookup::Nobody) => Ok(Attributes::new()),
             Ok(Lookup::Several) => {
                 Err("several entries match one user name: narrow base or filter".to_owned())

@@ -179,7 +179,7 @@ impl Stored {
     /// The disk cannot be read, or has something else.
     pub fn open(folder: &Path, cluster: &str, now_ms: u64) -> Result<Self, DiskError> {
         let disk = Sqlite::new(folder, cluster, now_ms);
-        let (store, loaded) = Store::open(Box::new(disk), kept)?;
+        let (store, loaded) = Store::open(Box::new(disk), versions_kept)?;
         Ok(Self { store, loaded })
     }
 

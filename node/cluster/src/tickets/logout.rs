@@ -54,9 +54,7 @@ impl Untold {
             told.any(|(other, stamp)| *other == key && *stamp >= used.stamp)
         };
         let services = entry.services.iter();
-        let untold = services
-            .filter(|(key, used)| !record_logouts_sent(*key, used))
-            .cloned();
+        let untold = services.filter(|(key, used)| !told(*key, used)).cloned();
         Self {
             key: entry.key,
             visited: untold.collect(),

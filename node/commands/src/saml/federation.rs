@@ -20,8 +20,8 @@ use castor_config::clock::{Clock, Rng};
 use castor_services::definition::{FEDERATION_POLICY, whole};
 use castor_services::{json as source, uploaded};
 
-/// Behind the definitions for single applications, which have 0 unless they say something else.
-const ORDER: i64 = 9000;
+/// Behind all other definitions. Those from Apereo CAS often have orders of several thousands.
+const ORDER: i64 = 2_000_000_000;
 const POLICY: &str = "attributeReleasePolicy";
 const PROVIDER: &str = "usernameAttributeProvider";
 const GENERATOR: &str = "persistentIdGenerator";
@@ -72,6 +72,9 @@ pub(super) struct AddArgs {
     /// How persistent names are written. By default BASE32; with `--salt-file` say what the old server did.
     #[arg(long, value_parser = ["BASE32", "BASE64"])]
     encoding: Option<String>,
+    /// Allows another salt, attribute or encoding than before. Services that know people take them for strangers afterwards.
+    #[arg(long)]
+    change_identifiers: bool,
     #[command(flatten)]
     asked: NodeAndFormat,
 }
@@ -99,6 +102,13 @@ pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> Done {
         .map(|(_, one, _)| &one[PROVIDER]);
     let before = others.find(|provider| provider[GENERATOR]["salt"].is_string());
     document[PROVIDER] = provider(before, args)?;
+    if before.is_some_and(|before| *before != document[PROVIDER]) && !args.change_identifiers {
+        return Err(anyhow!(
+            "nothing was changed: people would get other identifiers than services have got so far. If that is what you want, \
+             add --change-identifiers"
+        )
+        .into());
+    }
     let change = Change {
         key: key.clone(),
         content: Some(format!("{document:#}")),
@@ -126,6 +136,11 @@ pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> Done {
         ));
     }
     say(&format!("every node needs {}", certificate.display()));
+    if former.is_none() && !known.is_empty() {
+        say(
+            "its policy has only what these options say: --categories, --requested-from and --withheld of other federations do not count",
+        );
+    }
     tell_of_identifiers(before, &document[PROVIDER], args);
     tell_of_scopes(&client);
     tell_what_is_missing(&client);
@@ -257,12 +272,12 @@ fn tell_of_identifiers(before: Option<&Value>, now: &Value, args: &AddArgs) {
         None if args.salt_file.is_some() => {}
         None => say(
             "people's identifiers depend on the new salt in this definition: keep backups. If services know people from another \
-             server, run this again with --salt-file before anybody signs in",
+             server, run this again with --salt-file and --change-identifiers before anybody signs in",
         ),
     }
     if now[GENERATOR]["attribute"].is_null() {
         say(
-            "identifiers are made from user names. If a user name can change or pass to somebody else, run this again with --id-attribute",
+            "identifiers are made from user names. If a user name can change or pass to somebody else, run this again with --id-attribute and --change-identifiers",
         );
     }
 }

@@ -146,6 +146,7 @@ impl Providers {
         now: Timestamp,
         fits: impl Fn(&Application) -> bool,
     ) {
+        self.ask_for_earlier(services, entity_id, now).await;
         if self.find(services, entity_id, now).is_ok() {
             return;
         }
@@ -182,6 +183,25 @@ impl Providers {
             if !matches!(found, Err(Unknown::Elsewhere)) {
                 return;
             }
+        }
+    }
+
+    /// Asks the servers of the definitions that come before the one that knows an application. They may be stricter.
+    async fn ask_for_earlier(&self, services: &Registry, entity_id: &str, now: Timestamp) {
+        let Ok(found) = self.known(services, entity_id, now) else {
+            return;
+        };
+        let earlier = definitions(services, entity_id).into_iter();
+        let earlier = earlier.take_while(|one| one.id != found.registered.id);
+        let terms = earlier.filter_map(|one| one.saml.clone());
+        let mut asked = Vec::new();
+        for terms in terms.filter(|terms| terms.metadata.takes(entity_id)) {
+            let feeds = Feed::all_of(&terms).into_iter().filter(Feed::is_asked);
+            asked.extend(feeds.filter_map(|feed| self.ask(feed, &terms, entity_id, now)));
+        }
+        for fetch in asked {
+            end_of(fetch).await;
+            self.catch_up_in(Lane::Asked, services, now);
         }
     }
 

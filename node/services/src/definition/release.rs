@@ -83,7 +83,9 @@ fn member(
     };
     // An application that gets nothing about the person gets nothing about the sign-in either.
     let deny = matches!(choice, Choice::None);
-    *authentication &= policy.flag("authorizedToReleaseAuthenticationAttributes", !deny) && !deny;
+    // Federations count whatever goes beyond the set of a category as a fault.
+    let usually = !deny && !matches!(choice, Choice::Federation(_));
+    *authentication &= policy.flag("authorizedToReleaseAuthenticationAttributes", usually) && !deny;
     let order = policy.number("order").unwrap_or(0);
     let filter = policy.object("attributeFilter").and_then(filter);
     let principal_id_attribute = policy.text("principalIdAttribute");

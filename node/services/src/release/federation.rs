@@ -273,9 +273,12 @@ impl Federation {
         });
         let mut strictest = None;
         let judged = claimed.map(|category| {
+            // A strict category that is switched off does not open the way for a wider one.
+            let has_stricter =
+                category.is_access() && *strictest.get_or_insert(category) != category;
             let ground = if !self.categories.contains(&category) {
                 Ground::hold_back(Rule::CategoryOff, category.name())
-            } else if category.is_access() && *strictest.get_or_insert(category) != category {
+            } else if has_stricter {
                 Ground::hold_back(Rule::Stricter, strictest.map_or("", Category::name))
             } else {
                 provider.confirmed(Rule::Category, category.name())

@@ -197,6 +197,45 @@ fn the_strictest_access_category_counts_and_others_add_up() {
 }
 
 #[test]
+fn a_strict_category_counts_also_when_it_is_not_served() {
+    let policy = own(json!({ "categories": ["personalized"] }));
+    let service = ServiceAtHand::new(policy, "anonymous personalized", "");
+    assert_eq!(service.names(), "");
+    assert_eq!(service.rules("mail"), [Rule::Stricter]);
+}
+
+#[test]
+fn the_second_factor_is_no_attribute_of_a_category() {
+    let service = of("anonymous", "").with(crate::factors::CONTEXT, "mfa-gauth");
+    assert_eq!(service.names(), ANONYMOUS);
+}
+
+#[test]
+fn a_definition_that_gives_user_names_to_a_whole_federation_gets_a_warning() {
+    let persistent = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
+    let plain = json!({ "@class": "DefaultRegisteredServiceUsernameProvider" });
+    for (policy, format, says) in [
+        (own(json!({})), Value::Null, "only transient names"),
+        (own(json!({})), json!(persistent), "can get the user name"),
+        (
+            apereo("RefedsRS", json!({})),
+            Value::Null,
+            "can get the user name",
+        ),
+    ] {
+        let mut service = ServiceAtHand::new(policy, "", "");
+        assert_eq!(service.read().1.warnings.len(), 0);
+        service.definition["usernameAttributeProvider"] = plain.clone();
+        service.definition["requiredNameIdFormat"] = format;
+        let warnings = service.read().1.warnings;
+        assert!(
+            warnings.iter().any(|one| one.says.contains(says)),
+            "{warnings:?}"
+        );
+    }
+}
+
+#[test]
 fn nothing_counts_that_a_service_claims_in_unsigned_metadata() {
     let (sn, tag) = (json!(["sn"]), "https://federation.example.org/tag");
     for policy in [

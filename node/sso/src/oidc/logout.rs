@@ -17,6 +17,7 @@ use super::issuer::Issuer;
 use super::keys::{published, signing};
 use super::sealed::Sealed;
 use super::token::session_name;
+use crate::sign_in::POSTED_LOGOUT;
 use crate::sign_in::front_logout::Last;
 use crate::sign_in::request::{HttpRequest, RequestContext};
 use crate::slo::{ApplicationVisit, Carrier, Letter, Letters, NoLetter};
@@ -70,7 +71,10 @@ pub(crate) async fn end(Extension(oidc): Extension<Oidc>, mut received: HttpRequ
         wish.unwrap_or_default()
     });
     let head = &received.head;
-    if head.method == Method::POST && context.presented().held().is_none() {
+    if head.method == Method::POST
+        && context.presented().held().is_none()
+        && context.sso.tickets.is_read_by_all(POSTED_LOGOUT)
+    {
         // Browsers may keep the cookie back when another site posts a form. They send it after a redirect.
         return match context.seal(&wish) {
             Some(wish) => context.redirect(&format!("{}?{CHECKED}={}", head.uri.path(), &*wish)),

@@ -57,6 +57,8 @@ use under_way::UnderWay;
 pub(crate) const OPENID_CONNECT: &str = "openid-connect";
 /// The same of a node that gives tokens to applications themselves and to devices.
 pub(crate) const OTHER_GRANTS: &str = "oauth-grants";
+/// The same of a node that goes on with a logout that was posted to another one.
+pub(crate) const POSTED_LOGOUT: &str = "posted-logout";
 
 /// How long a sign-in waits until the node is ready. A node that was suspended, or has just started, needs some hundred
 /// milliseconds.
@@ -157,6 +159,7 @@ impl Sso {
         let own = [
             OPENID_CONNECT,
             OTHER_GRANTS,
+            POSTED_LOGOUT,
             OFFLINE_ACCESS,
             consents::KNOWN_AS,
             consents::TELLS,

@@ -135,6 +135,30 @@ async fn each_definition_of_an_application_is_asked_unless_it_excludes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_earlier_definition_is_asked_although_a_later_one_knows_the_application() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
+    let file = folder.path().join("federation.xml");
+    std::fs::write(&file, group(&[WIKI, SHOP], OLD, 5).text()).unwrap();
+    let definitions = [
+        definition(1, "https://.*", &publisher.url("/entities/{0}"), json!({})),
+        definition(
+            2,
+            "https://.*",
+            &format!("file:{}", file.display()),
+            json!({}),
+        ),
+    ];
+    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
+    follower.look(now()).await;
+    publisher.answer_about(WIKI, 200, entity(WIKI, NEW, 5).text());
+    for _ in 0..2 {
+        assert_eq!(follower.visit(WIKI, now()).await.as_deref(), Ok(NEW));
+        assert_eq!(follower.visit(SHOP, now()).await.as_deref(), Ok(OLD));
+    }
+    assert_eq!(publisher.asked(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_people_at_once_cause_one_question_and_all_get_its_answer() {
     let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
     let follower = asking(&publisher, folder.path(), "/entities/{0}").await;

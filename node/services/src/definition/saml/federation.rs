@@ -67,9 +67,15 @@ pub(in super::super) fn policy(
             (allowed(policy), pattern.map(Condition::Requester))
         }
         "MetadataRequestedAttributes" => {
+            let by_friendly_name = policy.flag("useFriendlyName", false);
+            let allowed = names(policy, "allowedAttributes");
+            if by_friendly_name && allowed.is_empty() {
+                let says = "is missing, so a service gets every attribute that it names: list those that it may have";
+                policy.warn_at("allowedAttributes", says);
+            }
             let choice = Choice::Requested {
-                by_friendly_name: policy.flag("useFriendlyName", false),
-                allowed: names(policy, "allowedAttributes"),
+                by_friendly_name,
+                allowed,
             };
             (choice, None)
         }
@@ -185,16 +191,29 @@ pub(in super::super) fn review(fields: &mut Fields<'_, '_>, service: &mut Regist
                     signed: name the certificate of the federation in metadataSignatureLocation";
         fields.warn_at("attributeReleasePolicy", says);
     }
-    if service.release.federations().next().is_none() {
-        return;
-    }
+    let is_own = service.release.federations().next().is_some();
     let name_id = &mut Arc::make_mut(terms).name_id;
-    if matches!(service.username.source, UsernameSource::Anonymous(_)) {
-        name_id.is_opaque = true;
-    } else if !fields.says("usernameAttributeProvider") && name_id.format.is_none() {
-        name_id.format = Some(TRANSIENT.to_owned());
-        let says = "is missing, so there is no salt: services get only transient names, and no identifier that needs one. \
-                    `castor saml federation add` writes it";
-        fields.warn_at("usernameAttributeProvider", says);
-    }
+    let says = match service.username.source {
+        UsernameSource::Anonymous(_) => {
+            name_id.is_opaque |= is_own;
+            return;
+        }
+        UsernameSource::Principal if is_own && name_id.format.is_none() => {
+            name_id.format = Some(TRANSIENT.to_owned());
+            "has no salt: services get only transient names, and no identifier that needs one. \
+             `castor saml federation add` writes it"
+        }
+        UsernameSource::Principal | UsernameSource::Attribute(_)
+            if service.release.reads_provider()
+                && [".+", ".*"]
+                    .iter()
+                    .any(|any| service.service_id.contains(any))
+                && name_id.format.as_deref() != Some(TRANSIENT) =>
+        {
+            "makes no pseudonyms, so every service can get the user name as its NameID, also one without a category: use \
+             AnonymousRegisteredServiceUsernameAttributeProvider, or a transient requiredNameIdFormat"
+        }
+        _ => return,
+    };
+    fields.warn_at("usernameAttributeProvider", says);
 }

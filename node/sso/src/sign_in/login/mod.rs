@@ -293,13 +293,21 @@ impl RequestContext<'_> {
         }
     }
 
+    /// What people read about an application. The definition of a federation cannot say that of each service.
+    fn shown(&self, target: &Target) -> ServiceInfo {
+        let is_federation = target.registered.release.reads_provider();
+        let own = is_federation.then(|| target.onward.recipient(self));
+        own.flatten()
+            .map_or_else(|| service_info(&target.registered), |(service, _)| service)
+    }
+
     /// The login form.
     fn form(&self, asked: &LoginRequest, failure: Option<Failure>, username: &str) -> Response {
         let Some(execution) = self.sealed(&asked.flow) else {
             return self.error(ErrorKind::Request);
         };
         let status = failure.map_or(StatusCode::OK, Failure::status);
-        let service = asked.target.as_ref().map(|t| service_info(&t.registered));
+        let service = asked.target.as_ref().map(|target| self.shown(target));
         let picture = service.as_ref().and_then(|info| info.logo.clone());
         let hint = asked.target.as_ref().and_then(|t| t.onward.login_hint());
         let username = match username {

@@ -12,7 +12,7 @@
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 
-use super::{LoginRequest, SIGNED_IN, action, service_info};
+use super::{LoginRequest, SIGNED_IN, action};
 use crate::consents::{Disclosure, LASTING, noticed};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{NoTicket, Target};
@@ -121,7 +121,7 @@ impl RequestContext<'_> {
             Consent::Unclear(status) => status,
             Consent::NotAsked | Consent::Given(_) => StatusCode::OK,
         };
-        let usual = || (service_info(&target.registered), target.address.as_str());
+        let usual = || (self.shown(target), target.address.as_str());
         let own = matches!(question, Question::Allow(_)).then(|| target.onward.recipient(self));
         let (service, address) = own.flatten().unwrap_or_else(usual);
         let needs = Needs {
