@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use super::source::pass;
+use super::source::pass_whole;
 use super::{Error, METADATA, Trust};
 use crate::keys::Certificate;
 use crate::xml::{Element, canonical};
@@ -26,7 +26,7 @@ pub fn entity(
         by_hand: false,
     };
     let mut found = None;
-    pass(text, &trust, |piece| search(&piece.root, id, &mut found))?;
+    pass_whole(text, &trust, |piece| search(&piece.root, id, &mut found))?;
     Ok(found)
 }
 

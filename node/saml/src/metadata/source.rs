@@ -120,9 +120,20 @@ pub(super) struct Head {
     pub(super) signer: Option<Certificate>,
 }
 
-/// Checks a text and gives its pieces to `take`, without what [`is_unneeded`]. What it takes counts only if the whole succeeds: the signature covers
-/// all pieces.
+/// The same as [`pass_whole`], without what [`is_unneeded`].
 pub(super) fn pass(
+    text: &[u8],
+    trust: &Trust<'_>,
+    mut take: impl FnMut(Piece) -> Result<(), Error>,
+) -> Result<Head, Error> {
+    pass_whole(text, trust, |mut piece| {
+        piece.root.remove(&is_unneeded);
+        take(piece)
+    })
+}
+
+/// Checks a text and gives its pieces to `take`. What it takes counts only if the whole succeeds: the signature covers all pieces.
+pub(super) fn pass_whole(
     text: &[u8],
     trust: &Trust<'_>,
     mut take: impl FnMut(Piece) -> Result<(), Error>,
@@ -142,11 +153,10 @@ pub(super) fn pass(
     let stamp = Stamp::new(text, &first.root, validity)?;
     trust.check(&stamp)?;
     for piece in once(Ok(first)).chain(pieces) {
-        let mut piece = piece?;
+        let piece = piece?;
         if let Some(signed) = &mut signed {
             signed.add(&piece)?;
         }
-        piece.root.remove(&is_unneeded);
         take(piece)?;
     }
     let signer = signed.map(Signed::finish).transpose()?;
