@@ -6,14 +6,14 @@
 
 use axum::Extension;
 use axum::response::Response;
-use castor_saml::metadata::Texts;
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 
 use super::Saml;
+use super::application::Application;
+use super::recipient::in_language;
 use crate::sign_in::request::{HttpRequest, RequestContext};
 use castor_cluster::tickets::Found;
-use castor_metadata::Application;
 use castor_ops::audit::{self, Action, Reason, Why};
 use castor_services::contexts::Context;
 use castor_services::official;
@@ -66,7 +66,11 @@ pub(crate) async fn get(Extension(saml): Extension<Saml>, request: HttpRequest) 
     // No server is asked: an application at which somebody has just signed in is known.
     let (providers, services) = (&saml.inner.providers, &context.sso.services);
     let known = |id: &String| providers.known(services, id, context.now()).ok();
-    let application = reported.entity_id.as_ref().and_then(known);
+    let application = reported
+        .entity_id
+        .as_ref()
+        .and_then(known)
+        .map(Application::from);
     let page = page(&context, missed, application.as_ref());
     let page = Page::ApplicationError(Box::new(page));
     context.page(StatusCode::OK, &page, &Needs::default())
@@ -89,41 +93,25 @@ fn page(
     application: Option<&Application>,
 ) -> ApplicationErrorPage {
     let config = context.sso.config.load();
-    let language = context.text("lang");
+    let languages = context.languages();
     let support = config.federation.contacts.support.as_ref();
     let help = config.federation.help_url.as_ref();
-    let help = help.map(|pages| pages.by_language(&[&language]));
-    let name = |Application {
-                    provider,
-                    registered,
-                    ..
-                }: &Application| {
-        let own = in_language(&provider.display_names, &language);
-        // The definition of a federation does not have the name of one service.
-        own.unwrap_or_else(|| match registered.release.categories().is_empty() {
-            true => registered.name.clone(),
-            false => provider.entity_id.clone(),
-        })
-    };
-    let about =
-        |application: &Application| in_language(&application.provider.information_urls, &language);
+    let help = help.map(|pages| pages.by_language(&["en"]));
+    let help = help
+        .as_ref()
+        .and_then(|pages| in_language(pages, &languages.tags()));
+    // The address of the response only decides about the logo, which this page does not show.
+    let shown = application.map(|application| application.shown(&languages, ""));
     ApplicationErrorPage {
         missed,
-        service: application.map(name),
-        service_url: application.and_then(about),
+        service: shown.as_ref().map(|shown| shown.name.clone()),
+        service_url: shown.and_then(|shown| shown.information_url),
         help_name: support.and_then(|support| support.name.clone()),
         help_email: support.map(|support| support.email.clone()),
-        help_url: help.and_then(|pages| in_language(&pages, &language)),
+        help_url: help.map(str::to_owned),
         factor_url: config.web.help.factor.as_ref().map(|link| link.0.clone()),
         reference: audit::reference(&context.client.request_id),
     }
-}
-
-/// The text in a language, or else in English, or else in any.
-fn in_language(texts: &Texts, language: &str) -> Option<String> {
-    let wanted = [language, language.split('-').next()?, "en"];
-    let found = wanted.into_iter().find_map(|tag| texts.get(tag));
-    found.or_else(|| texts.values().next()).cloned()
 }
 
 impl Reported {

@@ -46,7 +46,7 @@ fn tells_nobody(logo: &str, consumer: &str) -> bool {
 }
 
 /// The text in the first of these languages that it has, else in English, else in any.
-fn in_language<'a>(texts: &'a Texts, languages: &[Tag]) -> Option<&'a str> {
+pub(super) fn in_language<'a>(texts: &'a Texts, languages: &[Tag]) -> Option<&'a str> {
     let tagged = || {
         texts
             .iter()
