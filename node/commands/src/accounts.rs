@@ -13,7 +13,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::services::{find, known};
+use super::services::{at_node, find};
 use super::source::SourceArgs;
 use super::table::harmless;
 use super::{Done, Failure, password, print, print_json, say};

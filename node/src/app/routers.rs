@@ -15,7 +15,7 @@ use castor_config::clock::{self, Clock};
 use castor_config::{Config, Listen};
 use castor_operators::account::Account;
 use castor_operators::actuator::{self, Actuator};
-use castor_operators::admin::{self, Access, Admin, DemoFill, SamlReport, SamlTrial};
+use castor_operators::admin::{self, Access, Admin, DemoFill, RunSamlTrial, SamlReport};
 use castor_operators::console::Console;
 use castor_ops::audit::{self, Audit};
 use castor_ops::health::{self, Health};
@@ -205,7 +205,7 @@ fn saml_report(shared: &Shared) -> SamlReport {
     Arc::new(move || saml.report(&live.load(), clock::timestamp(tickets.date_now())))
 }
 
-fn saml_trial(shared: &Shared, services: Arc<Registry>) -> SamlTrial {
+fn saml_trial(shared: &Shared, services: Arc<Registry>) -> RunSamlTrial {
     let (saml, live) = (shared.saml.clone(), shared.live.clone());
     let tickets = shared.tickets.clone();
     Arc::new(move |service, entity_id, person| {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{cells, heading, known, outline};
+use super::{at_node, cells, heading, outline};
 use crate::accounts;
 use crate::client::{Client, NodeArgs};
 use crate::source::SourceArgs;

@@ -186,10 +186,10 @@ impl Folder<'_> {
             );
         }
         let mut made = Vec::new();
-        let cluster = self.kept(&Identity::at(&folder, "ca"), &mut made, || {
+        let cluster = self.kept_or_new(&Identity::at(&folder, "ca"), &mut made, || {
             Authority::create(&plan.name, now_ms, AUTHORITY_DAYS)
         })?;
-        let web = self.kept(&Identity::at(&folder, "http-ca"), &mut made, || {
+        let web = self.kept_or_new(&Identity::at(&folder, "http-ca"), &mut made, || {
             Authority::create_web(&plan.name, now_ms, AUTHORITY_DAYS)
         })?;
         let days = |days_left| Term { now_ms, days_left };
@@ -226,7 +226,7 @@ impl Folder<'_> {
         Ok(made)
     }
 
-    fn kept(
+    fn kept_or_new(
         &self,
         place: &Identity,
         made: &mut Vec<PathBuf>,

@@ -73,11 +73,7 @@ impl Providers {
             before.take(PLACES_MAX).count() as u32
         };
         let mut copies = Copy::all(&network.documents.versions().read());
-        // A copy whose parts were on their way may be read at this moment.
-        let is_reading = matches!(
-            self.0.followed.turn.try_lock(),
-            Err(TryLockError::WouldBlock)
-        );
+        let is_reading = self.is_reading();
         let (mut due, mut used) = (Vec::new(), Vec::new());
         for (feed, refresh) in Feed::all_in(services) {
             let MetadataSource::Url(url) = feed.source.clone() else {
@@ -136,6 +132,12 @@ impl Providers {
         }
     }
 
+    /// Whether copies are being read, such as one whose parts were on their way.
+    fn is_reading(&self) -> bool {
+        let turn = self.0.followed.turn.try_lock();
+        matches!(turn, Err(TryLockError::WouldBlock))
+    }
+
     /// Asks for an application that the cluster has not met yet, or not for long, where its definitions name a server for
     /// such questions. Waits for the answer only if there is no valid copy, or the old one does not `fit` the request at
     /// hand: the application may have another key or address by now.
@@ -191,7 +193,7 @@ impl Providers {
         let Ok(found) = self.known(services, entity_id, now) else {
             return;
         };
-        let earlier = definitions(services, entity_id).into_iter();
+        let earlier = definitions(services, entity_id);
         let earlier = earlier.take_while(|one| one.id != found.registered.id);
         let terms = earlier.filter_map(|one| one.saml.clone());
         let mut asked = Vec::new();

@@ -73,7 +73,7 @@ pub(crate) use tokens::Wish as TokenWish;
 pub use access::Access;
 pub use doctor::Doctor;
 pub use find::handle_of;
-pub use saml::{SamlReport, SamlTrial};
+pub use saml::{RunSamlTrial, SamlReport};
 
 /// Requests that may end sessions at the same time. Each goes on after its client has disconnected.
 const ENDING_MAX: usize = 4;
@@ -111,7 +111,7 @@ pub struct Admin {
     chain: Option<Chain>,
     questions: Option<Questions>,
     saml: Option<SamlReport>,
-    saml_trial: Option<SamlTrial>,
+    saml_trial: Option<RunSamlTrial>,
     federation: Option<federation::Federation>,
 }
 
@@ -259,7 +259,7 @@ impl Admin {
 
     /// Shows the SAML applications, and what they learn of people.
     #[must_use]
-    pub fn with_saml(mut self, report: SamlReport, trial: SamlTrial) -> Self {
+    pub fn with_saml(mut self, report: SamlReport, trial: RunSamlTrial) -> Self {
         self.saml = Some(report);
         self.saml_trial = Some(trial);
         self

@@ -28,7 +28,7 @@ use castor_services::registry::Snapshot;
 pub type SamlReport = Arc<dyn Fn() -> Report + Send + Sync>;
 
 /// Says what a SAML application with this definition would be told of a person; `None` if it would get no response. Blocking.
-pub type SamlTrial = Arc<
+pub type RunSamlTrial = Arc<
     dyn Fn(&Arc<RegisteredService>, &str, &Principal) -> Result<Option<SamlTrial>, Unknown>
         + Send
         + Sync,
@@ -216,7 +216,7 @@ pub(super) async fn try_visit(
     let person = Principal { id, attributes };
     let trying = tokio::task::spawn_blocking(move || {
         let snapshot = admin.services.snapshot();
-        admin.told(&snapshot, &application, &person)
+        admin.saml_trial(&snapshot, &application, &person)
     });
     // There is none if the application is not set up.
     let told = trying.await.ok().flatten();
@@ -231,7 +231,7 @@ fn no_such_key(id: &str) -> Response {
 impl Admin {
     /// What a SAML application would be told of a person, by the first definition whose metadata has it. `None` if none
     /// has, or the identity provider is not set up. Blocking.
-    pub(crate) fn told(
+    pub(crate) fn saml_trial(
         &self,
         snapshot: &Snapshot,
         entity_id: &str,

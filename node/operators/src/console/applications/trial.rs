@@ -105,7 +105,8 @@ impl Trial {
             let (today, admin) = (request.today(), request.site.admin.clone());
             let trying = tokio::task::spawn_blocking(move || {
                 let known = user.as_ref().and_then(|user| user.known.as_ref());
-                let told = known.and_then(|(known, _)| admin.told(&snapshot, &entity_id, known));
+                let told =
+                    known.and_then(|(known, _)| admin.saml_trial(&snapshot, &entity_id, known));
                 let mut found = trial::at_provider(
                     &snapshot,
                     (&entity_id, told.unwrap_or_default()),

@@ -64,7 +64,7 @@ fn page(request: &SignedInRequest, notice: &Notice, refused: &str) -> Response {
             seen => KEYS.map(|key| request.seen_setting(key)).join(" "),
             is_set => !(english.is_empty() && german.is_empty()),
             refused,
-            keeps => request.site.admin.kept().is_some(),
+            keeps => request.site.admin.cluster_documents().is_some(),
         },
     )
 }
