@@ -45,4 +45,6 @@ pub struct FederationCopy {
     pub text: Option<String>,
     /// Why nothing is known.
     pub problem: Option<String>,
+    /// Whether the problem is with a text that has come, such as its signature.
+    pub is_refused: bool,
 }

@@ -138,6 +138,18 @@ pub fn at_provider(
         .service_provider(entity_id, &told.passed_over)
         .cloned();
     let mut found = found(snapshot, (entity_id, Protocol::Saml), definition, user, now);
+    let definition = found.definition.as_ref();
+    let needs_metadata = definition.is_ok_and(|one| one.release.reads_provider());
+    if let Some(person) = found.person.as_mut().filter(|_| needs_metadata)
+        && told.attributes.is_none()
+    {
+        // Without the metadata, even the name would be another one than at a sign-in.
+        let says = "Castor has no metadata of this service, or no key to answer it: check the entity id, and `castor saml list`";
+        person
+            .refused
+            .get_or_insert_with(|| TrialRefusal::Rules(vec![says.to_owned()]));
+        (person.released, person.demand) = (None, None);
+    }
     if let Some(person) = &mut found.person
         && let (Some(released), Some(attributes)) = (&mut person.released, told.attributes)
     {

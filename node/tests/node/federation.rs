@@ -226,7 +226,7 @@ fn the_doctor_asks_the_federation_of_a_member() {
     assert!(member.doctor().contains("Services refuse every sign-in"));
     let named = ["--copy", &member.mdq, "--certificate", &certificate];
     assert!(member.points(&named, "wrong").contains(&16));
-    // A copy that somebody else has signed says nothing.
+    // With this certificate no service of the federation would be known.
     *member.published.lock().unwrap() = Some(empty_copy("ec"));
-    assert!(member.points(&[], "untested").contains(&16));
+    assert!(member.points(&[], "wrong").contains(&16));
 }

@@ -87,10 +87,13 @@ pub(super) async fn copies(State(admin): State<Admin>, Json(query): Json<CopyQue
     for source in sources {
         let (outbound, id) = (federation.outbound.clone(), id.clone());
         asking.spawn(async move {
-            let found = source.ask(&outbound, id, now).await;
+            let answer = source.ask(&outbound, id, now).await;
+            let is_refused = matches!(answer, Ok(Err(_)));
+            let found = answer.flatten();
             FederationCopy {
                 is_verified: source.signers.is_some(),
                 source: source.url,
+                is_refused,
                 problem: found.as_ref().err().cloned(),
                 text: found.ok().flatten(),
             }
@@ -162,13 +165,13 @@ impl Admin {
 }
 
 impl Source {
-    /// The entity as this source has it; `None` if it does not know it.
+    /// The entity as this source has it; `None` if it does not know it. The inner error is about the text that has come.
     async fn ask(
         &self,
         outbound: &Outbound,
         id: String,
         now: Timestamp,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Result<Option<String>, String>, String> {
         let signers = self.signers.clone().transpose()?;
         let signers = signers.map(|text| Certificate::read_all(&text)).transpose();
         let signers = signers.map_err(|error| format!("the federation's certificate: {error}"))?;
@@ -192,12 +195,12 @@ impl Source {
             .await;
         let answer = answer.map_err(|error| error.to_string())?;
         match answer.status {
-            StatusCode::NOT_FOUND | StatusCode::GONE if is_mdq => return Ok(None),
+            StatusCode::NOT_FOUND | StatusCode::GONE if is_mdq => return Ok(Ok(None)),
             status if !status.is_success() => return Err(format!("status {}", status.as_u16())),
             _ => {}
         }
         let found = spawn_blocking(move || entity(&answer.body, (signers.as_deref(), now), &id));
         let found = found.await.map_err(|error| error.to_string())?;
-        found.map_err(|error| error.to_string())
+        Ok(found.map_err(|error| error.to_string()))
     }
 }

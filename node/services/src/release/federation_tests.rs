@@ -205,6 +205,30 @@ fn a_strict_category_counts_also_when_it_is_not_served() {
 }
 
 #[test]
+fn a_misspelt_name_among_the_withheld_gets_a_warning() {
+    for (name, warnings) in [("email", 1), ("mail", 0), ("subject-id", 0)] {
+        let service = ServiceAtHand::new(own(json!({ "withheld": [name] })), "", "");
+        assert_eq!(service.read().1.warnings.len(), warnings, "{name}");
+    }
+}
+
+#[test]
+fn a_trial_without_metadata_admits_nobody_and_shows_no_name() {
+    let service = of("personalized", "");
+    let snapshot = crate::Snapshot::new(vec![service.read().0.unwrap()]);
+    let user = crate::trial::TrialPerson {
+        name: "ada".to_owned(),
+        known: Some((service.person, "file")),
+        address: None,
+        factors: Config::defaults().unwrap().factors,
+    };
+    let nothing = castor_api::saml::SamlTrial::default();
+    let found = crate::trial::at_provider(&snapshot, (SERVICE, nothing), Some(user), 0);
+    let person = found.person.unwrap();
+    assert!(person.refused.is_some() && person.released.is_none());
+}
+
+#[test]
 fn the_second_factor_is_no_attribute_of_a_category() {
     let service = of("anonymous", "").with(crate::factors::CONTEXT, "mfa-gauth");
     assert_eq!(service.names(), ANONYMOUS);

@@ -148,7 +148,7 @@ impl Answer {
     fn post(&self, context: &RequestContext<'_>, message: &str) -> Response {
         let relay_state = self.request.relay_state.as_deref();
         let fields = binding::post::fields(binding::Kind::Response, message, relay_state);
-        let name = &self.application.registered.name;
+        let name = &self.application.title(&context.languages());
         context.post_page(&self.request.consumer, name, fields)
     }
 

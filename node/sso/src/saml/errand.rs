@@ -189,7 +189,7 @@ impl Saml {
                 message.sent_to(&endpoint.binding, to)?
             }
         };
-        let name = application.registered.name.clone();
+        let name = application.title(&context.languages());
         Some(Stop { url, name, form })
     }
 }

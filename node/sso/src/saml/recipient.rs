@@ -12,6 +12,14 @@ use castor_web::language::{LanguageWishes, Tag};
 use castor_web::pages::ServiceInfo;
 
 impl Application {
+    /// What a page calls it. The definition of a federation does not have the name of one service.
+    pub(super) fn title(&self, languages: &LanguageWishes<'_>) -> String {
+        match self.registered.release.reads_provider() {
+            true => self.shown(languages, "").name,
+            false => self.registered.name.clone(),
+        }
+    }
+
     /// What a page shows of this application, which takes the response at `consumer`.
     pub(super) fn shown(&self, languages: &LanguageWishes<'_>, consumer: &str) -> ServiceInfo {
         let (provider, languages) = (&self.provider, languages.tags());

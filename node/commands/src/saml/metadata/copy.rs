@@ -36,6 +36,7 @@ pub(super) fn judge(own: &Entity, copies: &[FederationCopy], absent: Absent) -> 
         source,
         text,
         problem,
+        is_refused,
         ..
     } in copies
     {
@@ -44,6 +45,10 @@ pub(super) fn judge(own: &Entity, copies: &[FederationCopy], absent: Absent) -> 
             own.id()
         );
         match (problem, text.as_deref().map(Entity::read)) {
+            (Some(problem), _) if *is_refused => point.wrong(
+                format!("What {source} answers cannot be accepted: {problem}."),
+                "Compare the address and the certificate with those that the federation publishes.",
+            ),
             (Some(problem), _) => problems.push(format!("{source}: {problem}")),
             (None, None) if absent == Absent::NotYet => point.advise(lacks, SEND),
             (None, None) => point.wrong(lacks, SEND),

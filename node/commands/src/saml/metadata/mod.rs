@@ -174,6 +174,6 @@ fn named_copy(
         source: place.to_owned(),
         is_verified: signers.is_some(),
         text: found.map_err(|error| anyhow!("{place}: {error}"))?,
-        problem: None,
+        ..FederationCopy::default()
     })
 }

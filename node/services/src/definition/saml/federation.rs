@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::super::RegisteredService;
 use super::super::reader::Fields;
 use super::super::release::names;
-use crate::official::official;
+use crate::official::{is_same, official, plain};
 use crate::pattern::{Extent, PATTERN_MAX, Pattern};
 use crate::release::{CATEGORY, Category, Choice, Condition, Federation, UsernameSource};
 
@@ -100,7 +100,7 @@ fn federation(policy: &mut Fields<'_, '_>) -> Federation {
         }
         categories.retain(|one| named.iter().any(|(_, meant)| meant.contains(one)));
     }
-    Federation {
+    let federation = Federation {
         categories,
         requested_from: policy.texts("requestedFrom").unwrap_or_default(),
         requestable: names(policy, "requestable"),
@@ -109,7 +109,18 @@ fn federation(policy: &mut Fields<'_, '_>) -> Federation {
         registrars: policy.texts("registrars").unwrap_or_default(),
         identifier_for_all: policy.flag("identifierForAll", false),
         targeted_id: policy.flag("targetedId", false),
+    };
+    // A misspelt name would withhold nothing.
+    for name in &federation.withheld {
+        let mut own = federation.always.iter().chain(&federation.requestable);
+        if official(plain(name)).is_none() && !own.any(|one| is_same(one, name)) {
+            let says = format!(
+                "this policy knows no attribute `{name}`: use the name of the federation, such as mail or sn"
+            );
+            policy.warn_at("withheld", &says);
+        }
     }
+    federation
 }
 
 fn by_category(
