@@ -397,6 +397,7 @@ mod tests {
 
     fn says(reason: Reason, person: &str, application: &str) -> String {
         advice(&Refusal {
+            decisions: Vec::new(),
             when: String::new(),
             node: String::new(),
             person: Some(person.to_owned()),

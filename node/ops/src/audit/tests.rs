@@ -231,6 +231,7 @@ fn a_full_disk_is_told_once_until_a_line_has_arrived() {
         written: false,
         recent: Recent::events(),
         refusals: Recent::refusals(),
+        releases: Recent::releases(),
         before: None,
     };
     let when = Clock::manual(WHEN_MS).timestamp();

@@ -215,7 +215,7 @@ fn a_misspelt_name_among_the_withheld_gets_a_warning() {
 #[test]
 fn a_trial_without_metadata_admits_nobody_and_shows_no_name() {
     let service = of("personalized", "");
-    let snapshot = crate::Snapshot::new(vec![service.read().0.unwrap()]);
+    let snapshot = crate::registry::Snapshot::new(vec![service.read().0.unwrap()]);
     let user = crate::trial::TrialPerson {
         name: "ada".to_owned(),
         known: Some((service.person, "file")),

@@ -28,7 +28,7 @@ impl Machine {
     fn new(number: u64) -> Self {
         Self {
             name: NodeName::parse(&format!("n{number}")).unwrap(),
-            versions: Versions::new(kept),
+            versions: Versions::new(versions_kept),
             vault: Vault::default(),
             keys: BTreeSet::from([1]),
             removed: BTreeSet::new(),
