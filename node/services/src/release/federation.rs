@@ -375,7 +375,10 @@ impl Federation {
     }
 }
 
-/// The first ground that holds, or else the first.
+/// The first ground that holds, or else the first. A category that is not served explains least.
 fn best<const N: usize>(grounds: [Option<Ground<'_>>; N]) -> Option<Ground<'_>> {
-    grounds.into_iter().flatten().min_by_key(|one| !one.holds)
+    grounds
+        .into_iter()
+        .flatten()
+        .min_by_key(|one| (!one.holds, one.rule == Rule::CategoryOff))
 }

@@ -74,8 +74,12 @@ async fn a_refusal_says_what_the_application_should_have_sent() {
 #[tokio::test]
 async fn claims_that_nobody_has_are_found() {
     let stage = Stage::start(1).await;
-    let (_, found) = ask(&stage, "oidc/claims?names=groups,gruops,MAIL,email,address").await;
-    assert_eq!(found["missing"], json!(["gruops", "address"]), "{found}");
+    let (_, found) = ask(
+        &stage,
+        "oidc/claims?names=groups,gruops,MAIL,email,address,picture",
+    )
+    .await;
+    assert_eq!(found["missing"], json!(["gruops", "picture"]), "{found}");
     assert!(
         found["attributes"]
             .as_array()

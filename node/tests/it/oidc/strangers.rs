@@ -4,11 +4,18 @@ use axum::http::StatusCode;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::application::{
-    AUTHORIZE, NOTES, PHONE, PKCE, Stage, TOKEN, USERINFO, VERIFIER, WIKI, granted, refused,
-    request, text,
+    AUTHORIZE, NOTES, PHONE, PKCE, Stage, TOKEN, USERINFO, VERIFIER, WIKI, definitions, granted,
+    refused, request, text,
 };
 use crate::util::log::Log;
-use crate::util::{Answer, Browser, Callback};
+use crate::util::{Answer, Browser, Callback, Options};
+
+/// An application that speaks CAS, and gets proxy-granting tickets.
+const PROXY: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 920,
+    "name": "Proxy", "serviceId": "^https://proxy\\.example\\.edu/.*", "evaluationOrder": -1,
+    "proxyPolicy": {
+      "@class": "org.apereo.cas.services.RegexMatchingRegisteredServiceProxyPolicy",
+      "pattern": "^https://localhost(:\\d+)?/pgt.*$"}}"#;
 
 /// Asserts that this is a page of Castor which leads nowhere.
 #[track_caller]
@@ -81,7 +88,13 @@ async fn nothing_goes_to_an_address_that_is_not_registered() {
 
 #[tokio::test]
 async fn one_kind_of_ticket_does_not_pass_for_another() {
-    let stage = Stage::start(1).await;
+    let mut services = definitions();
+    services.push(PROXY);
+    let options = Options {
+        services,
+        ..Options::default()
+    };
+    let stage = Stage::with(1, options).await;
     let mut browser = Browser::new();
     let back = stage.sign_in(&mut browser, NOTES, &[]).await;
     let (code, router) = (&back["code"], stage.router(0));
@@ -103,7 +116,7 @@ async fn one_kind_of_ticket_does_not_pass_for_another() {
         refused(&answer, 400, "invalid_grant");
     }
 
-    let portal = "https://portal.example.edu/";
+    let portal = "https://proxy.example.edu/";
     let login = format!("/cas/login?service={portal}");
     let ticket = browser.get(router, &login).await.ticket().unwrap();
     for other in [&*ticket, access, text(&tokens, "refresh_token")] {
