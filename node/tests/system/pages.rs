@@ -198,7 +198,8 @@ fn signing_in_needs_no_scripts() {
     // Only what is visible can be clicked.
     browser.click("noscript p");
     browser.click("form[action$='/account/app'] button");
-    assert!(browser.source().contains("class=\"qr\""), "apps work");
+    let is_shown = || browser.source().contains("class=\"qr\"").then_some(());
+    wait::until("the code for the app", Duration::from_secs(10), is_shown);
 }
 
 #[test]

@@ -59,6 +59,8 @@ async fn a_refused_address_is_told_with_the_age_of_the_copy() {
         assert_eq!(answer.status.is_redirection(), is_served, "{answer:?}");
     }
     assert_eq!(asked.load(Ordering::Relaxed), 1);
+    // Only what is written can be found.
+    stage.cluster.audit(0);
     let (operators, path) = (
         &stage.cluster.nodes[0].operators,
         "/admin/v1/refusals?limit=1",
