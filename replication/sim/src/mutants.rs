@@ -53,7 +53,9 @@ fn finding_seed(mutant: Mutant) -> Option<FindingSeed> {
 /// Runs a seed with a defect in every engine; without one if there is none of this name.
 pub(crate) fn play(name: &str, seed: u64, story: Story) -> Outcome {
     let mutant = by_name(name);
-    let until = mutant.and_then(kept).map(|kept| Until::This(kept.breaks));
+    let until = mutant
+        .and_then(finding_seed)
+        .map(|kept| Until::This(kept.breaks));
     plant(mutant, seed, story, until.unwrap_or_default())
 }
 
@@ -76,7 +78,7 @@ fn chosen(only: Option<&str>) -> Option<Vec<FindingSeed>> {
     let all = Mutant::ALL.iter().map(|mutant| mutant.name);
     let names = only.map_or_else(|| all.collect(), |name| vec![name]);
     let find = |name| {
-        let found = by_name(name).and_then(kept);
+        let found = by_name(name).and_then(finding_seed);
         if found.is_none() {
             say(&format!("castor-sim: mutants.txt has no defect {name}"));
         }

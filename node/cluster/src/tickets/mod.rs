@@ -12,7 +12,7 @@
 //! | [`Tickets::proxy_session`] | the same as [`Tickets::session`] |
 //! | [`Tickets::proxy_ticket`] | a majority of the ticket's view |
 //! | [`Tickets::end_session`], [`Tickets::end_one_too_many`] | every peer's acknowledgement, 1 s |
-//! | [`Tickets::keep`], [`Tickets::take`] | a majority of the ticket's view, 2 s |
+//! | [`Tickets::keep`], [`Tickets::use_state`] | a majority of the ticket's view, 2 s |
 //! | [`Tickets::use_once`], [`Tickets::use_value_once`] | a majority of the voters, 2 s |
 //! | [`Tickets::begin_grant`], [`Tickets::go_offline`], [`Tickets::end_grant`] | every peer's acknowledgement, 1 s |
 //! | [`Tickets::wish`], [`Tickets::answer_wish`] | a majority of the ticket's view, 2 s, and every peer's acknowledgement, 1 s |
