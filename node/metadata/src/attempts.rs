@@ -140,6 +140,13 @@ impl Attempts {
         }
     }
 
+    /// Whether a source has not answered the last time.
+    pub(crate) fn is_silent(&self, source: &str) -> bool {
+        let inner = self.lock();
+        let failed = inner.failures.get(source);
+        failed.is_some_and(|failed| !failed.failure.is_refusal)
+    }
+
     /// The URLs that are on their way.
     pub(crate) fn running(&self) -> Vec<String> {
         let inner = self.lock();

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
 use super::feed::Feed;
 use super::state::{Read, State};
 use castor_cluster::documents::Documents;
+
+/// How long a refused answer is not read again. The reason may pass, such as a wrong clock.
+const RETRY: SignedDuration = SignedDuration::from_mins(10);
 
 /// Reads the copies of a feed that have changed.
 pub(crate) fn refresh(
@@ -31,9 +34,11 @@ pub(crate) fn refresh(
     if copies.is_empty() && !state.is_asked {
         state.problem = Some(format!("{}: not fetched yet", feed.source));
     }
+    let is_recent = |then| now.duration_since(then).abs() < RETRY;
     for copy in copies {
         let before = known.and_then(|known| known.copies.get(&copy.url));
-        if let Some(before) = before.filter(|one| one.is_refused && one.copy.digest == copy.digest)
+        if let Some(before) = before
+            .filter(|one| one.refused.is_some_and(is_recent) && one.copy.digest == copy.digest)
         {
             let read = Read {
                 copy,
@@ -70,7 +75,8 @@ pub(crate) fn refresh(
             entities,
             is_current,
             // After a change of keys there are thousands of these.
-            is_refused: !is_current && is_whole && state.is_asked && state.problem.is_none(),
+            refused: (!is_current && is_whole && state.is_asked && state.problem.is_none())
+                .then_some(now),
         };
         state.copies.insert(read.copy.url.clone(), read);
     }

@@ -41,8 +41,8 @@ pub(crate) struct Read {
     pub(crate) entities: Arc<Entities>,
     /// Whether these are the entities of this very copy.
     pub(crate) is_current: bool,
-    /// Whether this copy cannot count under the present conditions, so that reading it again would be in vain.
-    pub(crate) is_refused: bool,
+    /// When this copy was refused under the present conditions.
+    pub(crate) refused: Option<Timestamp>,
 }
 
 /// What is known of a feed.
@@ -83,7 +83,7 @@ impl State {
             // No file has this mark.
             state.mark = "read again".to_owned();
             for read in state.copies.values_mut() {
-                (read.is_current, read.is_refused) = (false, false);
+                (read.is_current, read.refused) = (false, None);
             }
         }
         Some(state)

@@ -144,7 +144,7 @@ pub fn at_provider(
         && told.attributes.is_none()
     {
         // Without the metadata, even the name would be another one than at a sign-in.
-        let says = "Castor has no metadata of this service, or no key to answer it: check the entity id, and `castor saml list`";
+        let says = "no running node has the metadata of this service, and a key to answer it: check the entity id, and `castor saml list`";
         person
             .refused
             .get_or_insert_with(|| TrialRefusal::Rules(vec![says.to_owned()]));

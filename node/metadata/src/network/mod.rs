@@ -199,7 +199,11 @@ impl Providers {
         let mut asked = Vec::new();
         for terms in terms.filter(|terms| terms.metadata.takes(entity_id)) {
             let feeds = Feed::all_of(&terms).into_iter().filter(Feed::is_asked);
-            asked.extend(feeds.filter_map(|feed| self.ask(feed, &terms, entity_id, now)));
+            for feed in feeds {
+                // A server that is down must not keep the services of another definition waiting.
+                let answers = !self.0.attempts.is_silent(&feed.source.to_string());
+                asked.extend(self.ask(feed, &terms, entity_id, now).filter(|_| answers));
+            }
         }
         for fetch in asked {
             end_of(fetch).await;

@@ -156,6 +156,19 @@ async fn an_earlier_definition_is_asked_although_a_later_one_knows_the_applicati
         assert_eq!(follower.visit(SHOP, now()).await.as_deref(), Ok(OLD));
     }
     assert_eq!(publisher.asked(), 2);
+
+    // Once the server has failed, nobody waits for it.
+    publisher.answer_about(SHOP, 500, "");
+    assert_eq!(
+        follower.visit(SHOP, now() + minutes(11)).await.as_deref(),
+        Ok(OLD)
+    );
+    let _closed = publisher.served.gate.write().await;
+    assert_eq!(
+        follower.visit(SHOP, now() + minutes(22)).await.as_deref(),
+        Ok(OLD)
+    );
+    assert_eq!(follower.providers.0.attempts.running().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
