@@ -1,9 +1,11 @@
 //! Reads metadata that the cluster has fetched.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::entity::Entities;
 use super::feed::Feed;
 use super::state::{Read, State};
 use castor_cluster::documents::Documents;
@@ -80,16 +82,21 @@ pub(crate) fn refresh(
         };
         state.copies.insert(read.copy.url.clone(), read);
     }
-    state.entities = match state.copies.values().next() {
-        Some(only) if state.copies.len() == 1 => Arc::clone(&only.entities),
+    state.entities = entities_of(&state.copies);
+    state
+}
+
+/// The entities of all copies together.
+fn entities_of(copies: &BTreeMap<String, Read>) -> Arc<Entities> {
+    match copies.values().next() {
+        Some(only) if copies.len() == 1 => Arc::clone(&only.entities),
         _ => {
-            let entities = state.copies.values().flat_map(|read| read.entities.iter());
+            let entities = copies.values().flat_map(|read| read.entities.iter());
             Arc::new(
                 entities
                     .map(|(id, one)| (id.clone(), one.clone()))
                     .collect(),
             )
         }
-    };
-    state
+    }
 }
