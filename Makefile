@@ -55,6 +55,7 @@ clients: ## signs in with clients of OpenID Connect that others wrote, while nod
 	@.ci/install-tools clients
 	CASTOR_REVISION=$(REVISION) $(CARGO) build --locked --package castor-node $(AS_TESTED)
 	@target/clients-venv/bin/python node/tests/clients/run.py $(TARGET)/debug/castor $(CLIENTS)
+	$(if $(CLIENTS),,CASTOR_REVISION=$(REVISION) $(CARGO) test --locked --package castor-node $(AS_TESTED) --test it -- --ignored oidc::)
 
 .PHONY: install-tools
 install-tools: ## what the tests need beside Rust: nginx, Chromium, client software of others
@@ -149,6 +150,10 @@ bench: ## micro-benchmarks: wire, engine, memory, rendering, finding definitions
 .PHONY: bench-redis
 bench-redis: ## acknowledged sessions and filling an empty node, beside Redis with two replicas in the same run
 	@CARGO="$(CARGO)" .ci/bench-redis
+
+.PHONY: bench-federation
+bench-federation: ## time and memory that the metadata of a federation with 12,000 entities takes
+	$(CARGO) test --release -p castor-metadata --lib a_large_federation -- --ignored --nocapture
 
 .PHONY: bench-cluster
 bench-cluster: ## three nodes behind nginx against the ceiling of the same nginx, logins, and one node alone; 3 minutes

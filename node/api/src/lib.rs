@@ -5,9 +5,11 @@
 
 pub mod accounts;
 pub mod backup;
+pub mod decisions;
 pub mod doctor;
 pub mod documents;
 pub mod factors;
+pub mod federation;
 pub mod keys;
 pub mod lifecycle;
 pub mod mail;
@@ -27,7 +29,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 /// Why a node does not do what it was asked for.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Refused {
+pub struct ErrorAnswer {
     pub error: Option<String>,
 }
 

@@ -8,11 +8,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::{Value, json};
 
-use crate::parameters::{Known, Parameters};
+use crate::parameters::{ParameterLimits, Parameters};
 use crate::redirect_uri::URI_MAX;
 use crate::{ParameterError, Secret, client_authentication};
 
-const KNOWN: &Known = &[
+const KNOWN: &ParameterLimits = &[
     ("grant_type", 128),
     ("response_type", 128),
     ("code", TOKEN_MAX),
@@ -38,8 +38,8 @@ pub enum Error {
     /// Nobody knows the client, or it has not proved who it is.
     #[error("the client is unknown, or its proof is wrong")]
     Client,
-    /// Too many wrong secrets came from this address. The number is that of the seconds to wait.
-    #[error("too many wrong secrets came from this address; try again in {0} s")]
+    /// Too many wrong secrets or new devices came from this address. The number is that of the seconds to wait.
+    #[error("too many wrong secrets or new devices came from this address; try again in {0} s")]
     Throttled(u64),
     /// The code or token is unknown, used up, expired, or belongs to another client or address.
     #[error("the code or token is not valid, or not for this client and redirect_uri")]

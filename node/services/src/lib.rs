@@ -9,8 +9,8 @@
 //! - `rivals`: two definitions for one address; [`address`]: one that never counts; [`twins`]: two for one SAML application
 //! - [`access`], [`handlers`], [`participation`]: who may use a service, and with which session
 //! - [`factors`]: second factors, and which a session has; [`contexts`]: what SAML calls them
-//! - [`demand`]: who needs one, and by which rule
-//! - [`release`]: which name and attributes it sees; [`key`]: what is encrypted for it
+//! - [`factor_policy`]: who needs one, and by which rule
+//! - [`release`]: which name and attributes it sees; [`key`]: what is encrypted for it; [`official`]: what SAML calls attributes
 //! - [`proxy`]: whether it may proxy; [`saml`]: the terms for SAML 2 service providers; [`uploaded`]: their metadata
 //! - [`oidc`]: the terms for clients of OpenID Connect and OAuth 2, and what they learn; [`connect`]: connects one
 //! - [`service_url`]: the URL that an application names when it asks; [`dots`]: paths that browsers change
@@ -24,14 +24,15 @@ pub mod connect;
 pub mod contexts;
 pub mod copies;
 pub mod definition;
-pub mod demand;
 pub mod dots;
+pub mod factor_policy;
 pub mod factors;
 pub mod file;
 pub mod handlers;
 mod index;
 pub mod json;
 pub mod key;
+pub mod official;
 pub mod oidc;
 pub mod participation;
 pub mod pattern;

@@ -1,4 +1,4 @@
-//! What people have allowed applications to learn about them, whatever protocol those speak.
+//! What people have allowed applications to learn about them, or were told that those learn, whatever protocol they speak.
 //!
 //! Each person has one sealed document. Promises: an answer counts at every node and after a restart, until the application wants
 //! more; whoever gets the name of somebody else does not get their answers. An answer can be lost when two nodes write at once, or
@@ -19,6 +19,11 @@ use castor_cluster::documents::{CONSENT, Change, ChangeRefusal, Documents, Seen}
 
 /// What a node tells the others that asks people, and remembers what they say.
 pub(crate) const KNOWN_AS: &str = "consent";
+/// The same for a node that tells people what a SAML application learns.
+pub(crate) const TELLS: &str = "attribute-notice";
+/// What stands before an application of which a person was told, and not asked. So a notice never counts as a consent, and an
+/// older release keeps the difference.
+const NOTICE: &str = "notice:";
 /// The scope that stands for access while the person is away.
 pub const LASTING: &str = "offline_access";
 
@@ -34,7 +39,7 @@ const CASTOR: &str = "castor";
 /// What an application is about to learn about a person.
 #[derive(Clone, Debug)]
 pub struct Disclosure {
-    /// What the application calls itself, such as a client id or an entity id.
+    /// What the application calls itself, such as a client id; for a notice, what [`noticed`] reads.
     pub application: String,
     /// The scopes for which it asks; with [`LASTING`] if it can read all this again later.
     pub scopes: BTreeSet<String>,
@@ -65,12 +70,27 @@ pub struct Answers {
     pub person: String,
     /// The id that a source has for the person; empty where the name has to do.
     #[serde(default)]
-    owner: String,
+    pub owner: String,
     /// The latest answer comes last.
     pub allowed: Vec<Allowed>,
 }
 
+/// The application of a notice; `None` for that of a consent.
+pub fn noticed(application: &str) -> Option<&str> {
+    application.strip_prefix(NOTICE)
+}
+
 impl Disclosure {
+    /// Something of which the person is told, without a question.
+    pub fn notice(application: &str, attributes: Vec<(String, Vec<String>)>) -> Self {
+        Self {
+            application: format!("{NOTICE}{application}"),
+            scopes: BTreeSet::new(),
+            attributes,
+            asks_again: false,
+        }
+    }
+
     /// What the person allows by agreeing.
     pub fn allowed(&self, at: u64) -> Allowed {
         let names = self.attributes.iter().map(|(name, _)| name.clone());
@@ -187,7 +207,7 @@ impl Consents {
     }
 
     /// What somebody has allowed under this name, whoever that was; `None` if there is nothing that this node can read.
-    fn under(&self, person: &str) -> Option<Answers> {
+    pub fn under(&self, person: &str) -> Option<Answers> {
         self.open(&self.latest(person)?).ok()
     }
 
@@ -196,6 +216,18 @@ impl Consents {
         let answers = self.under(person);
         let answers = answers.filter(|answers| answers.are_of(identity));
         answers.map(|answers| answers.allowed).unwrap_or_default()
+    }
+
+    /// The answers of at most `most` people, from the place behind `after` on, and the last place if there are more. Those that
+    /// cannot be opened are left out.
+    pub fn some(&self, after: &str, most: usize) -> (Vec<Answers>, Option<String>) {
+        let stored = self.0.versions().read();
+        let behind = stored.of_kind(CONSENT).filter(|one| *one.id().key > *after);
+        let versions: Vec<Version> = behind.take(most).cloned().collect();
+        drop(stored);
+        let last = versions.last().filter(|_| versions.len() == most);
+        let opened = versions.iter().filter_map(|one| self.open(one).ok());
+        (opened.collect(), last.map(|one| one.id().key.clone()))
     }
 
     /// Whether a person has allowed all this. `identify` asks the directory, and only if it matters.

@@ -121,7 +121,7 @@ impl Users {
     }
 
     /// The users whose sessions go on.
-    fn kept(&self) -> impl Iterator<Item = String> {
+    fn users_with_sessions(&self) -> impl Iterator<Item = String> {
         let spoilt = self.spoilt.keys().map(String::as_str);
         let names = self.names().chain(spoilt);
         names.filter(|name| self.keeps(name)).map(str::to_owned)
@@ -389,6 +389,14 @@ impl Authenticator for FileAuthenticator {
 
     fn visit_names(&self, visit: &mut dyn FnMut(&str)) {
         self.users.load().names().for_each(visit);
+    }
+
+    fn visit_attributes(&self, visit: &mut dyn FnMut(&str)) {
+        let users = self.users.load();
+        let all = users.by_name.values();
+        for (name, _) in all.flat_map(|user| &user.principal.attributes) {
+            visit(name);
+        }
     }
 }
 

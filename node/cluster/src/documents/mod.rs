@@ -60,7 +60,7 @@ fn patience(changes: usize) -> Duration {
 
 /// How many versions of a document are kept. Of a data key only the latest: keys that the ring has removed wrap the others.
 /// What was fetched can be fetched again.
-fn kept(kind: &str) -> usize {
+fn versions_kept(kind: &str) -> usize {
     match kind {
         DATA_KEY => 1,
         // What somebody removed must not come back.
@@ -179,7 +179,7 @@ impl Stored {
     /// The disk cannot be read, or has something else.
     pub fn open(folder: &Path, cluster: &str, now_ms: u64) -> Result<Self, DiskError> {
         let disk = Sqlite::new(folder, cluster, now_ms);
-        let (store, loaded) = Store::open(Box::new(disk), kept)?;
+        let (store, loaded) = Store::open(Box::new(disk), versions_kept)?;
         Ok(Self { store, loaded })
     }
 
@@ -480,7 +480,8 @@ impl Documents {
         let mut wanted = Vec::new();
         for change in changes {
             let latest = versions.latest(&change.id);
-            let present = latest.and_then(Version::content);
+            let present = latest.and_then(Version::content_once);
+            let present = present.as_deref();
             // The same form sent twice changes nothing.
             let is_same = match (present, &change.content) {
                 (None, None) => true,
@@ -631,7 +632,7 @@ impl Documents {
 }
 
 /// A version, for people and programs.
-pub fn told(version: &Version) -> Shown {
+pub fn shown_version(version: &Version) -> Shown {
     let content = version.content();
     let is_secret = is_secret(&version.id().kind);
     let content = content.map(|plain| if is_secret { "(secret)" } else { plain });

@@ -84,7 +84,7 @@ impl Tickets {
         session: TicketKey,
         services: Vec<(ServiceKey, WallMs)>,
     ) -> Result<(), TicketError> {
-        Ok(self.handle.told(session, services).await?)
+        Ok(self.handle.record_logouts_sent(session, services).await?)
     }
 
     /// The applications of a session that have not been told, as far as this node knows.

@@ -105,17 +105,27 @@ impl Names {
         found.collect()
     }
 
+    /// Whether one of these attributes stands for a claim.
+    #[must_use]
+    pub fn has(&self, claim: &str, attributes: &[String]) -> bool {
+        let with_value = |name: &String| (name.clone(), vec![String::new()]);
+        let attributes: Vec<_> = attributes.iter().map(with_value).collect();
+        let parts = ADDRESS.iter().filter(|_| claim == "address");
+        let mut claims = parts.copied().chain([claim]);
+        claims.any(|claim| self.values(claim, &attributes).is_some())
+    }
+
     fn value(&self, claim: &str, attributes: &[(String, Vec<String>)]) -> Option<Value> {
         if claim == "address" {
             let whole = self
                 .values("address", attributes)
-                .map(|values| typed("formatted", values));
+                .map(|values| json_value("formatted", values));
             let members = self.select(ADDRESS, attributes);
             let whole = whole.flatten().map(|whole| ("formatted".to_owned(), whole));
             let address: Claims = whole.into_iter().chain(members).collect();
             return (!address.is_empty()).then(|| address.into());
         }
-        typed(claim, self.values(claim, attributes)?)
+        json_value(claim, self.values(claim, attributes)?)
     }
 
     /// The values of the attribute that is set for a claim, has its name, or usually stands for it.
@@ -142,7 +152,7 @@ impl Names {
 }
 
 /// The value in the type that clients expect. Strict ones refuse a text as `email_verified`.
-fn typed(claim: &str, values: &[String]) -> Option<Value> {
+fn json_value(claim: &str, values: &[String]) -> Option<Value> {
     let first = values.first()?;
     let plain = claim.replace('_', "").to_ascii_lowercase();
     let is_standard =

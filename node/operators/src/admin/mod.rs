@@ -11,12 +11,15 @@ mod access;
 mod accounts;
 mod api;
 mod backup;
+mod claims;
 mod config;
+mod consents;
 pub mod doctor;
 mod documents;
 mod events;
 mod everywhere;
 mod factors;
+mod federation;
 mod fill;
 mod find;
 mod help_desk;
@@ -51,8 +54,10 @@ use castor_cluster::snapshot::Snapshots;
 use castor_config::Live;
 use castor_ops::audit::Audit;
 use castor_ops::health::Health;
+use castor_ops::outbound::Outbound;
 use castor_services::Registry;
 use castor_sso::factors::{Factors, Unreadable};
+use castor_sso::saml::Saml;
 use castor_sso::slo::Slo;
 
 pub use access::{Actor, Helper, authorise};
@@ -68,7 +73,7 @@ pub(crate) use tokens::Wish as TokenWish;
 pub use access::Access;
 pub use doctor::Doctor;
 pub use find::handle_of;
-pub use saml::{SamlReport, SamlTrial};
+pub use saml::{RunSamlTrial, SamlReport};
 
 /// Requests that may end sessions at the same time. Each goes on after its client has disconnected.
 const ENDING_MAX: usize = 4;
@@ -106,7 +111,8 @@ pub struct Admin {
     chain: Option<Chain>,
     questions: Option<Questions>,
     saml: Option<SamlReport>,
-    saml_trial: Option<SamlTrial>,
+    saml_trial: Option<RunSamlTrial>,
+    federation: Option<federation::Federation>,
 }
 
 /// Why a request of an operator cannot be done now.
@@ -198,6 +204,7 @@ impl Admin {
             questions: None,
             saml: None,
             saml_trial: None,
+            federation: None,
         }
     }
 
@@ -252,9 +259,16 @@ impl Admin {
 
     /// Shows the SAML applications, and what they learn of people.
     #[must_use]
-    pub fn with_saml(mut self, report: SamlReport, trial: SamlTrial) -> Self {
+    pub fn with_saml(mut self, report: SamlReport, trial: RunSamlTrial) -> Self {
         self.saml = Some(report);
         self.saml_trial = Some(trial);
+        self
+    }
+
+    /// Shows the metadata of the identity provider, and fetches the copies that federations have of it.
+    #[must_use]
+    pub fn with_federation(mut self, saml: Saml, outbound: Outbound) -> Self {
+        self.federation = Some(federation::Federation { saml, outbound });
         self
     }
 
@@ -355,7 +369,7 @@ impl Admin {
                 post(tokens::import).layer(DefaultBodyLimit::max(factors::BYTES_MAX)),
             )
             .route("/admin/v1/factors/tokens/give", post(tokens::give))
-            .route("/admin/v1/factors/tokens/take", post(tokens::take))
+            .route("/admin/v1/factors/tokens/take", post(tokens::take_away))
             .route("/admin/v1/factors/tokens/remove", post(tokens::remove))
     }
 
@@ -376,6 +390,7 @@ impl Admin {
             .route("/admin/v1/oidc", get(oidc::show))
             .route("/admin/v1/oidc/provider", get(oidc::provider))
             .route("/admin/v1/oidc/client", get(oidc::client))
+            .route("/admin/v1/oidc/claims", get(claims::missing))
             .route("/admin/v1/oidc/keys", post(oidc::add))
             .route("/admin/v1/oidc/keys/activate", post(oidc::activate))
             .route("/admin/v1/oidc/keys/retire", post(oidc::retire))
@@ -385,6 +400,8 @@ impl Admin {
         Router::new()
             .route("/admin/v1/saml", get(saml::show))
             .route("/admin/v1/saml/trial", post(saml::try_visit))
+            .route("/admin/v1/saml/metadata", get(federation::show))
+            .route("/admin/v1/saml/metadata/copies", post(federation::copies))
             .route("/admin/v1/saml/keys", post(saml::add))
             .route("/admin/v1/saml/keys/activate", post(saml::activate))
             .route("/admin/v1/saml/keys/retire", post(saml::retire))

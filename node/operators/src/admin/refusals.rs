@@ -6,6 +6,7 @@
 //! learns no addresses of clients, and nothing about directories.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{Extension, Query, State};
@@ -25,7 +26,7 @@ use castor_authn::spelling::folded;
 use castor_authn::throttle::is_mask;
 use castor_cluster::questions::Questions;
 use castor_config::clock;
-use castor_ops::audit::{Action, Reason, Refused};
+use castor_ops::audit::{Action, Reason, RecentRefusal};
 use castor_services::connect;
 
 /// Refusals in one answer: the default, then the maximum.
@@ -63,7 +64,7 @@ fn words(query: &RefusalQuery, user: Option<String>) -> String {
 }
 
 /// Whether everything but the person fits.
-fn fits(query: &RefusalQuery, refused: &Refused, now: jiff::Timestamp) -> bool {
+fn fits(query: &RefusalQuery, refused: &RecentRefusal, now: jiff::Timestamp) -> bool {
     let age = now.duration_since(refused.when);
     let at = |seconds: u64| SignedDuration::from_secs(i64::try_from(seconds).unwrap_or(i64::MAX));
     let why = &refused.why;
@@ -80,7 +81,7 @@ fn fits(query: &RefusalQuery, refused: &Refused, now: jiff::Timestamp) -> bool {
 }
 
 /// Whether somebody means this refusal, however they write the digits.
-fn is_reference(wanted: &str, refused: &Refused) -> bool {
+fn is_reference(wanted: &str, refused: &RecentRefusal) -> bool {
     let digits = |text: &str| {
         text.chars()
             .filter(char::is_ascii_digit)
@@ -242,7 +243,7 @@ impl Admin {
             let names = (folded(meant), self.throttle.masks(user));
             (user, names, self.tickets_of(meant))
         });
-        let refused = self.audit.refusals().into_iter();
+        let refused = self.kept_for(query).into_iter();
         let found = refused.filter_map(|refused| {
             let mut refusal = fits(query, &refused, now).then(|| self.described(&refused))?;
             let Some((user, (name, masks), tickets)) = &person else {
@@ -270,6 +271,21 @@ impl Admin {
         found.take(limit_of(query)).collect()
     }
 
+    /// What a search looks through, newest first. Attributes are held back all day, so such responses are shown only to those
+    /// who ask about something certain.
+    fn kept_for(&self, query: &RefusalQuery) -> Vec<Arc<RecentRefusal>> {
+        if query.attributes {
+            return self.audit.releases();
+        }
+        let mut kept = self.audit.refusals();
+        if query.user.is_some() || query.application.is_some() || query.reference.is_some() {
+            let releases = self.audit.releases().into_iter();
+            kept.extend(releases.filter(|one| one.why.reason == Reason::AttributesHeldBack));
+            kept.sort_by_key(|one| std::cmp::Reverse(one.when));
+        }
+        kept
+    }
+
     /// The masked tickets that the sessions of a person remember, with the name and the date of issue.
     fn tickets_of(&self, user: &str) -> HashMap<String, WallMs> {
         let store = self.handle.store();
@@ -282,7 +298,7 @@ impl Admin {
         tickets.collect()
     }
 
-    fn described(&self, refused: &Refused) -> Refusal {
+    fn described(&self, refused: &RecentRefusal) -> Refusal {
         let (event, why) = (&refused.event, &refused.why);
         Refusal {
             when: format!("{:.3}", refused.when),
@@ -299,6 +315,7 @@ impl Admin {
             request_id: event.request.clone(),
             ticket: why.ticket.clone(),
             age_ms: why.age_ms,
+            decisions: why.decisions.clone(),
             address: event.client.map(|address| address.to_string()),
         }
     }
@@ -380,6 +397,7 @@ mod tests {
 
     fn says(reason: Reason, person: &str, application: &str) -> String {
         advice(&Refusal {
+            decisions: Vec::new(),
             when: String::new(),
             node: String::new(),
             person: Some(person.to_owned()),

@@ -32,8 +32,8 @@ use sink::{Home, Sink};
 use writer::Writer;
 
 pub use line::masked;
-pub use recent::{KEPT_MAX, Kept};
-pub use refusal::{Reason, Refused, Why, reference};
+pub use recent::{KEPT_MAX, RecentEvent};
+pub use refusal::{Reason, RecentRefusal, Why, reference};
 
 /// Declares the actions, each with its name in the record.
 macro_rules! actions {
@@ -148,6 +148,8 @@ actions! {
     SamlResponseFailed = "SAML2_RESPONSE_FAILED",
     /// A SAML message was refused: the application that it names did not write it.
     SamlRequestFailed = "SAML2_REQUEST_FAILED",
+    /// Somebody came to the page for people whom a SAML application has not let in.
+    SamlErrorReported = "SAML2_ERROR_REPORTED",
     /// An application got tokens of OpenID Connect or OAuth 2.
     TokensCreated = "OAUTH2_ACCESS_TOKEN_RESPONSE_CREATED",
     /// An application asked for tokens and got none.
@@ -158,6 +160,14 @@ actions! {
     ConsentDeclined = "CONSENT_DECLINED",
     /// Somebody took back what an application was allowed to learn.
     ConsentTakenBack = "CONSENT_TAKEN_BACK",
+    /// Somebody was told what a SAML application learns, and went on.
+    NoticeConfirmed = "ATTRIBUTE_NOTICE_CONFIRMED",
+    /// Somebody wants to be told again.
+    NoticeForgotten = "ATTRIBUTE_NOTICE_FORGOTTEN",
+    /// An operator looked for consents of people who have left.
+    ConsentsListed = "CONSENTS_LISTED",
+    /// An operator removed those of one person.
+    ConsentsRemoved = "CONSENTS_REMOVED",
     /// The applications of an ended session were told.
     LogoutSuccess = "LOGOUT_SUCCESS",
     /// Not every application of an ended session could be told.
@@ -245,7 +255,7 @@ enum Message {
         action: Action,
         json: String,
         when: jiff::Timestamp,
-        refused: Option<Box<Refused>>,
+        refused: Option<Box<RecentRefusal>>,
     },
     Reopen,
     Flush(SyncSender<()>),
@@ -269,8 +279,10 @@ struct Inner {
     /// One counter per action, in the order of their declaration.
     events: Vec<IntCounter>,
     dropped: IntCounter,
-    recent: Recent<Kept>,
-    refusals: Recent<Refused>,
+    recent: Recent<RecentEvent>,
+    refusals: Recent<RecentRefusal>,
+    /// Apart from the refusals, which many sign-ins would replace.
+    releases: Recent<RecentRefusal>,
 }
 
 /// The way to the record; cheap to clone.
@@ -371,6 +383,7 @@ pub fn start_with(
         dropped,
         recent: Recent::events(),
         refusals: Recent::refusals(),
+        releases: Recent::releases(),
     }));
     audit.change(config)?;
     Ok(audit)
@@ -412,6 +425,7 @@ impl Audit {
             written: false,
             recent: inner.recent.clone(),
             refusals: inner.refusals.clone(),
+            releases: inner.releases.clone(),
             before: None,
         };
         // The present thread ends when it has written what is in its queue.
@@ -447,7 +461,7 @@ impl Audit {
             counter.inc();
         }
         let when = inner.clock.timestamp();
-        let refused = why.map(|why| Box::new(Refused::new(event, why, when)));
+        let refused = why.map(|why| Box::new(RecentRefusal::new(event, why, when)));
         let message = Message::Line {
             action: event.action,
             json: line::json(event, refused.as_deref(), &inner.fixed, when),
@@ -460,13 +474,18 @@ impl Audit {
     }
 
     /// A copy of the newest events of this node since its start, newest first.
-    pub fn recent(&self) -> Vec<Arc<Kept>> {
+    pub fn recent(&self) -> Vec<Arc<RecentEvent>> {
         self.0.recent.newest_first()
     }
 
     /// The newest refusals of this node since its start, newest first.
-    pub fn refusals(&self) -> Vec<Arc<Refused>> {
+    pub fn refusals(&self) -> Vec<Arc<RecentRefusal>> {
         self.0.refusals.newest_first()
+    }
+
+    /// The newest SAML responses of this node that have decisions about attributes, newest first.
+    pub fn releases(&self) -> Vec<Arc<RecentRefusal>> {
+        self.0.releases.newest_first()
     }
 
     /// Opens the file again after a rotation; never waits.

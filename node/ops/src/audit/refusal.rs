@@ -3,10 +3,15 @@
 //! A refusal is an ordinary event with some fields more. The newest refusals are also kept in memory by themselves, so
 //! that the many events of a busy node do not replace them.
 
+use castor_api::decisions::Decision;
+
 use super::{Event, line};
 
 /// Longest URL that is kept, in characters.
 const URL_CHARS_MAX: usize = 900;
+/// Most decisions about attributes that are kept of one response, and the longest text in one.
+const DECISIONS_MAX: usize = 80;
+const DECISION_CHARS_MAX: usize = 100;
 
 /// Declares the reasons, each with its name in the record and what to tell the support desk.
 macro_rules! reasons {
@@ -168,6 +173,18 @@ reasons! {
     SamlNotPossible = "saml_not_possible":
         "The SAML application asks for something that it cannot have, so it got an error instead of the person. Change its \
          settings or its definition.",
+    MissesAttributes = "application_misses_attributes":
+        "The person came from a SAML application that is said to miss attributes. See what it gets with `castor accounts test \
+         NAME --saml --service ENTITY-ID`. Then add the value to the account, or release the attribute.",
+    MissesMethod = "application_misses_method":
+        "The person came from a SAML application that is said to want another way of signing in, mostly a second factor. See \
+         what the person has with `castor factors show NAME`.",
+    MissesPermission = "application_misses_permission":
+        "The person came from a SAML application that is said not to admit them. Its operators decide that, often by \
+         affiliation, entitlement or assurance. See what it gets with `castor accounts test NAME --saml --service ENTITY-ID`.",
+    FailedAtApplication = "failed_at_application":
+        "The person came from a SAML application at which the sign-in is said to have failed. Ask its operators, and let an \
+         administrator run `castor saml metadata check`.",
     WrongClient = "wrong_client":
         "The application did not prove who it is, so it got no tokens. Compare client id and secret in its settings with what \
          `castor oidc show CLIENT` prints.",
@@ -187,6 +204,12 @@ reasons! {
         "The application showed a code or token that is not good, so it got no tokens. Let the person open the application anew.",
     NoSamlResponse = "no_saml_response":
         "No response could be written. Look at the log of the node; `castor saml list` shows keys and applications.",
+    AttributesHeldBack = "attributes_held_back":
+        "The person was signed in, but the SAML application may miss attributes. `castor accounts test NAME --saml --service \
+         ENTITY-ID` shows what it would get now.",
+    AttributesReleased = "attributes_released":
+        "The person was signed in, and the SAML application got all that it may expect. If it misses something, ask its \
+         operators to request that in its metadata.",
     UnknownProxy = "unknown_proxy_granting_ticket":
         "The proxy-granting ticket is unknown or its session has ended. Let the person sign in again.",
 }
@@ -206,6 +229,8 @@ pub struct Why {
     pub ticket: Option<String>,
     /// Age of the ticket when it was refused, in milliseconds.
     pub age_ms: Option<u64>,
+    /// Why a SAML application got each attribute, or did not. With these, the request as a whole was served.
+    pub decisions: Vec<Decision>,
 }
 
 impl Why {
@@ -218,6 +243,19 @@ impl Why {
             issued_for: None,
             ticket: None,
             age_ms: None,
+            decisions: Vec::new(),
+        }
+    }
+
+    /// Why a SAML application got these attributes, and no others.
+    pub fn of_release(entity_id: &str, decisions: Vec<Decision>) -> Self {
+        let reason = match decisions.iter().any(Decision::may_hinder) {
+            true => Reason::AttributesHeldBack,
+            false => Reason::AttributesReleased,
+        };
+        Self {
+            decisions,
+            ..Self::new(reason, Some(entity_id))
         }
     }
 
@@ -249,12 +287,17 @@ impl Why {
         for url in urls.into_iter().flatten() {
             *url = line::masked(&line::cut(url, URL_CHARS_MAX));
         }
+        self.decisions.truncate(DECISIONS_MAX);
+        let decisions = self.decisions.iter_mut();
+        for text in decisions.flat_map(|one| [&mut one.attribute, &mut one.detail]) {
+            *text = line::cut(text, DECISION_CHARS_MAX).into_owned();
+        }
     }
 }
 
 /// A refusal as it is kept.
 #[derive(Debug)]
-pub struct Refused {
+pub struct RecentRefusal {
     /// When it happened.
     pub when: jiff::Timestamp,
     /// The event in the record.
@@ -265,7 +308,7 @@ pub struct Refused {
     pub why: Why,
 }
 
-impl Refused {
+impl RecentRefusal {
     pub(super) fn new(event: &Event, mut why: Why, when: jiff::Timestamp) -> Self {
         why.tidy();
         Self {

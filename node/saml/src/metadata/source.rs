@@ -6,6 +6,7 @@ use std::iter::once;
 use aws_lc_rs::digest::{SHA256, digest};
 use jiff::{SignedDuration, Timestamp};
 
+use super::extract::is_unneeded;
 use super::pieces::{LENGTH, Piece, Pieces};
 use super::signed::Signed;
 use super::validity::{Validity, moment};
@@ -53,12 +54,12 @@ pub struct Stamp {
 
 /// What [`read`] found.
 #[derive(Clone, Debug)]
-pub struct Metadata {
+pub struct Metadata<T = ServiceProvider> {
     pub stamp: Stamp,
     /// After this time the publisher wants to be asked again.
     pub cache_duration: Option<SignedDuration>,
     /// The wanted entities by their id, or why one cannot be used. The others do not suffer from it.
-    pub entities: BTreeMap<String, Result<ServiceProvider, Error>>,
+    pub entities: BTreeMap<String, Result<T, Error>>,
 }
 
 /// Reads metadata, and keeps the entities whose id is `wanted`. In a group, an entity without the role of a service does
@@ -77,14 +78,33 @@ pub fn read(
     trust: &Trust<'_>,
     wanted: impl Fn(&str) -> bool,
 ) -> Result<Metadata, Error> {
+    read_as(text, trust, wanted, |service, _| service)
+}
+
+/// The same for a caller who keeps services in another form. `keep` gets each with the element that it was read from,
+/// for [`ServiceProvider::read_again`].
+///
+/// # Errors
+///
+/// As for [`read`].
+pub fn read_as<T>(
+    text: &[u8],
+    trust: &Trust<'_>,
+    wanted: impl Fn(&str) -> bool,
+    keep: impl FnMut(ServiceProvider, &Element) -> T,
+) -> Result<Metadata<T>, Error> {
     let mut found = Found {
         trust,
         wanted,
+        keep,
         last: String::new(),
+        registrars: BTreeMap::new(),
         entities: BTreeMap::new(),
     };
-    let none = Ok(Validity::default());
-    let head = pass(text, trust, |piece| found.collect(&piece.root, &none))?;
+    let top = Around::new(Validity::default(), None);
+    let head = pass(text, trust, |piece| {
+        found.collect(&piece.root, &top, piece.continued)
+    })?;
     Ok(Metadata {
         stamp: head.stamp,
         cache_duration: head.validity.cache,
@@ -100,9 +120,20 @@ pub(super) struct Head {
     pub(super) signer: Option<Certificate>,
 }
 
-/// Checks a text and gives its pieces to `take`. What it takes counts only if the whole succeeds: the signature covers
-/// all pieces.
+/// The same as [`pass_whole`], without what [`is_unneeded`].
 pub(super) fn pass(
+    text: &[u8],
+    trust: &Trust<'_>,
+    mut take: impl FnMut(Piece) -> Result<(), Error>,
+) -> Result<Head, Error> {
+    pass_whole(text, trust, |mut piece| {
+        piece.root.remove(&is_unneeded);
+        take(piece)
+    })
+}
+
+/// Checks a text and gives its pieces to `take`. What it takes counts only if the whole succeeds: the signature covers all pieces.
+pub(super) fn pass_whole(
     text: &[u8],
     trust: &Trust<'_>,
     mut take: impl FnMut(Piece) -> Result<(), Error>,
@@ -152,28 +183,73 @@ pub(super) fn is_no_service(element: &Element) -> bool {
         && !roles.any(|role| role.is(METADATA, "SPSSODescriptor"))
 }
 
-/// The entities that were found so far.
-struct Found<'a, W> {
-    trust: &'a Trust<'a>,
-    wanted: W,
-    /// The id of the last entity.
-    last: String,
-    entities: BTreeMap<String, Result<ServiceProvider, Error>>,
+/// Who has registered an entity, or all of a group, if it says so itself.
+pub(super) fn registrar(element: &Element) -> Option<String> {
+    let extensions = element.children(METADATA, "Extensions");
+    let mut infos = extensions.flat_map(|one| one.children(PUBLICATION, "RegistrationInfo"));
+    let authority = infos.next()?.attribute("registrationAuthority")?;
+    Some(authority.trim().to_owned())
 }
 
-impl<W: Fn(&str) -> bool> Found<'_, W> {
+/// What the groups around an entity say about it.
+pub(super) struct Around {
+    pub(super) validity: Result<Validity, Error>,
+    pub(super) registrar: Option<String>,
+    /// How many they are.
+    depth: usize,
+}
+
+impl Around {
+    pub(super) fn new(validity: Validity, registrar: Option<String>) -> Self {
+        Self {
+            validity: Ok(validity),
+            registrar,
+            depth: 0,
+        }
+    }
+}
+
+/// The entities that were found so far.
+struct Found<'a, W, K, T> {
+    trust: &'a Trust<'a>,
+    wanted: W,
+    keep: K,
+    /// The id of the last entity.
+    last: String,
+    /// The registrar of the last group at each depth: a piece repeats only the tags of the groups that it continues.
+    registrars: BTreeMap<usize, Option<String>>,
+    entities: BTreeMap<String, Result<T, Error>>,
+}
+
+impl<W: Fn(&str) -> bool, K: FnMut(ServiceProvider, &Element) -> T, T> Found<'_, W, K, T> {
     /// Takes the wanted entities of an element that [`is_part`]. A mistake in a group costs only what is in it.
+    /// `continued` is as in [`Piece`], from this element on.
     fn collect(
         &mut self,
         element: &Element,
-        around: &Result<Validity, Error>,
+        around: &Around,
+        continued: usize,
     ) -> Result<(), Error> {
         if element.is(METADATA, "EntitiesDescriptor") {
-            let validity = around.clone();
-            let validity = validity.and_then(|around| Validity::read(element, around));
-            let parts = element.elements().filter(|child| is_part(child));
-            let mut parts = parts.filter(|part| !is_no_service(part));
-            return parts.try_for_each(|part| self.collect(part, &validity));
+            let known = self.registrars.entry(around.depth).or_default();
+            if continued == 0 {
+                known.clone_from(&around.registrar);
+            }
+            *known = registrar(element).or(known.take());
+            let validity = around.validity.clone();
+            let inside = Around {
+                validity: validity.and_then(|around| Validity::read(element, around)),
+                registrar: known.clone(),
+                depth: around.depth + 1,
+            };
+            let mut continued = continued.saturating_sub(1);
+            for child in element.elements() {
+                if is_part(child) {
+                    self.collect(child, &inside, continued)?;
+                }
+                continued = 0;
+            }
+            return Ok(());
         }
         let id = match element.attribute("entityID") {
             Some(id) => id.to_owned(),
@@ -184,12 +260,14 @@ impl<W: Fn(&str) -> bool> Found<'_, W> {
             if self.entities.len() == ENTITIES_MAX {
                 return Err(Error::TooMany("EntityDescriptor"));
             }
-            let read = |around| ServiceProvider::read(element, around, self.trust);
             // Taking one of two would let whoever comes first replace the other.
             self.entities
                 .entry(id.clone())
                 .and_modify(|entity| *entity = Err(Error::Repeated))
-                .or_insert_with(|| around.clone().and_then(read));
+                .or_insert_with(|| {
+                    let service = ServiceProvider::read(element, around, Some(self.trust))?;
+                    Ok((self.keep)(service, element))
+                });
         }
         self.last = id;
         Ok(())

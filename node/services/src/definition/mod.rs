@@ -7,7 +7,7 @@
 //! files.
 
 mod access;
-mod demands;
+mod consent;
 mod document;
 mod lifetimes;
 mod moment;
@@ -18,6 +18,7 @@ mod proxy;
 mod reader;
 mod release;
 mod saml;
+mod sign_in_policies;
 mod standing;
 mod username;
 
@@ -29,7 +30,7 @@ use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
 
 use super::access::{Access, AccessStrategy, Asking};
-use super::demand::FactorPolicy;
+use super::factor_policy::FactorPolicy;
 use super::handlers::Handlers;
 use super::json::{self, JsonError, Node};
 use super::key::EncryptingKey;
@@ -37,7 +38,7 @@ use super::oidc::OidcTerms;
 use super::participation::{Participation, SessionFacts};
 use super::pattern::{Extent, Needles, Pattern, TooHard};
 use super::proxy::ProxyPolicy;
-use super::release::{AttributeRelease, Choice, Released, UsernameProvider};
+use super::release::{AttributeRelease, Choice, Provider, Released, UsernameProvider};
 use super::saml::SamlTerms;
 use castor_config::text::look_alike;
 use castor_config::types::SignInProtocol;
@@ -47,6 +48,7 @@ pub use document::{Outline, hide_secrets, whole};
 pub use lifetimes::Lifetimes;
 pub use protocol::Protocol;
 pub use reader::{Finding, Report};
+pub use saml::FEDERATION_POLICY;
 pub use standing::Standing;
 
 /// How the ticket is sent to the application.
@@ -265,7 +267,7 @@ impl RegisteredService {
         protocol: Protocol,
     ) -> Option<Self> {
         let saml = (protocol == Protocol::Saml).then(|| Arc::new(saml::read(fields)));
-        let handlers = demands::read(fields);
+        let handlers = sign_in_policies::read(fields);
         let id = fields.required_number("id");
         let name = name(fields);
         let service_id = trimmed(fields, "serviceId");
@@ -300,7 +302,7 @@ impl RegisteredService {
             release: release::read(fields, protocol),
             access: access::read(fields),
             handlers,
-            factors: demands::factors(fields),
+            factors: sign_in_policies::factors(fields),
             username: username::read(fields, protocol),
             participation: participation::read(fields),
             proxy: proxy::read(fields, &service_id),
@@ -370,6 +372,7 @@ impl RegisteredService {
                 saml::warn_of_plain_text(fields, pattern);
             }
         }
+        saml::review(fields, self);
         if (self.saml.is_some() || self.oidc.is_some()) && self.proxy.may_proxy() {
             let says = "has no effect: only CAS applications can proxy";
             fields.warn_at("proxyPolicy", says);
@@ -413,7 +416,14 @@ impl RegisteredService {
     /// definition cannot make a user name for this principal; treat it as a refusal.
     pub fn release(&self, principal: &Principal, service: &str) -> Option<Released> {
         self.release
-            .to(principal, &self.username, (service, self.key()))
+            .to(principal, &self.username, (service, self.key()), None)
+    }
+
+    /// The same for a SAML application whose metadata is known.
+    pub fn release_to(&self, principal: &Principal, provider: &Provider<'_>) -> Option<Released> {
+        let service = (&*provider.metadata.entity_id, self.key());
+        self.release
+            .to(principal, &self.username, service, Some(provider))
     }
 
     /// The protocol with which browsers come in to it.

@@ -4,18 +4,18 @@ use super::reader::{Fields, Unknown};
 use super::{Protocol, oidc, saml, scripted};
 use crate::pattern::{Extent, Pattern};
 use crate::release::{
-    AttributeRelease, Choice, Extraction, Filter, FilterRule, Merging, RESERVED_NAMES,
+    AttributeRelease, Choice, Condition, Extraction, Filter, FilterRule, Merging, RESERVED_NAMES,
     ReleasePolicy,
 };
-use crate::saml::EntityFilter;
 
 const SUPPORTED: &str = "supported are DenyAll, ReturnAll, ReturnAllowed, ReturnMapped, \
                          ReturnMultiMapped, ReturnLinked, ReturnStatic, ReturnEncrypted, \
                          PatternMatching and ChainingAttributeReleasePolicy";
 
-const FOR_PROVIDERS: &str = "a policy cannot look at the provider's metadata; write a definition with \
-                             ReturnAllowedAttributeReleasePolicy for the entity ids in question. Supported are the policies of \
-                             CAS applications, EduPersonTargetedId and PatternMatchingEntityIdAttributeReleasePolicy";
+const FOR_PROVIDERS: &str = "supported are the policies of CAS applications, and Federation, RefedsRS, InCommonRS, \
+                             AnonymousAccess, PseudonymousAccess, PersonalizedAccess, MetadataEntityAttributes, \
+                             MetadataRequestedAttributes, MetadataRegistrationAuthority, AuthnRequestRequesterId, \
+                             EduPersonTargetedId and PatternMatchingEntityIdAttributeReleasePolicy";
 
 /// `attributeReleasePolicy`; when absent, no attribute is released.
 pub(super) fn read(fields: &mut Fields<'_, '_>, protocol: Protocol) -> AttributeRelease {
@@ -76,14 +76,16 @@ fn member(
     authentication: &mut bool,
 ) -> Option<(i64, ReleasePolicy)> {
     let reserved = reserved_by(protocol);
-    let mut providers = None;
-    let Some(choice) = choice(&mut policy, class, protocol, &mut providers) else {
+    let mut condition = None;
+    let Some(choice) = choice(&mut policy, class, protocol, &mut condition) else {
         policy.abandon();
         return None;
     };
     // An application that gets nothing about the person gets nothing about the sign-in either.
     let deny = matches!(choice, Choice::None);
-    *authentication &= policy.flag("authorizedToReleaseAuthenticationAttributes", !deny) && !deny;
+    // Federations count whatever goes beyond the set of a category as a fault.
+    let usually = !deny && !matches!(choice, Choice::Federation(_));
+    *authentication &= policy.flag("authorizedToReleaseAuthenticationAttributes", usually) && !deny;
     let order = policy.number("order").unwrap_or(0);
     let filter = policy.object("attributeFilter").and_then(filter);
     let principal_id_attribute = policy.text("principalIdAttribute");
@@ -92,13 +94,15 @@ fn member(
         policy.error_at("principalIdAttribute", "is the name of a protocol element");
     }
     extras(&mut policy);
+    let notice = super::consent::read(&mut policy, protocol);
     // A policy that releases nothing cannot release more because of an unknown key.
     policy.finish(if deny { Unknown::Tell } else { Unknown::Refuse });
     let one = ReleasePolicy {
         choice,
         filter: filter.map(|(_, filter)| filter),
         principal_id_attribute: principal_id_attribute.filter(|_| !deny),
-        providers,
+        notice,
+        condition,
     };
     Some((order, one))
 }
@@ -108,7 +112,7 @@ fn choice(
     policy: &mut Fields<'_, '_>,
     class: &str,
     protocol: Protocol,
-    providers: &mut Option<EntityFilter>,
+    condition: &mut Option<Condition>,
 ) -> Option<Choice> {
     let reserved = reserved_by(protocol);
     let is_provider = protocol == Protocol::Saml;
@@ -128,10 +132,15 @@ fn choice(
         "PatternMatchingAttributeReleasePolicy" => Choice::Extracted(extractions(policy)),
         "EduPersonTargetedIdAttributeReleasePolicy" if is_provider => saml::targeted_id(policy),
         "PatternMatchingEntityIdAttributeReleasePolicy" if is_provider => {
-            *providers = saml::entity_ids(policy);
+            *condition = saml::entity_ids(policy).map(Condition::EntityIds);
             Choice::Allowed(allowed(policy, reserved))
         }
         other => {
+            let of_federations = is_provider.then(|| saml::federation_policy(policy, other));
+            if let Some((choice, only_for)) = of_federations.flatten() {
+                *condition = only_for;
+                return Some(choice);
+            }
             let scope = (protocol == Protocol::Oidc).then(|| oidc::scope(policy, other));
             if let Some(scope) = scope.flatten() {
                 return Some(Choice::Scope(scope));
@@ -158,7 +167,7 @@ fn reserved_by(protocol: Protocol) -> Reserved {
     }
 }
 
-fn names(policy: &mut Fields<'_, '_>, key: &str) -> Vec<String> {
+pub(super) fn names(policy: &mut Fields<'_, '_>, key: &str) -> Vec<String> {
     let names = policy.texts(key).unwrap_or_default();
     if names.iter().any(|name| scripted(name)) {
         policy.error_at(
@@ -277,15 +286,6 @@ fn extras(policy: &mut Fields<'_, '_>) {
     let canonical = policy.text("canonicalizationMode");
     if canonical.is_some_and(|mode| !mode.eq_ignore_ascii_case("NONE")) {
         policy.error_at("canonicalizationMode", "only NONE is supported here");
-    }
-    if let Some(mut consent) = policy.object("consentPolicy") {
-        let status = consent.text("status").unwrap_or_default();
-        let demanded = status.eq_ignore_ascii_case("TRUE") && consent.flag("enabled", true);
-        if demanded {
-            let says = "asking for consent is not supported; set it to FALSE";
-            consent.error_at("status", says);
-        }
-        consent.abandon();
     }
     if let Some(mut repository) = policy.object("principalAttributesRepository") {
         let class = repository.short_class();

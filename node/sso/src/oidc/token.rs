@@ -5,7 +5,7 @@ use axum::response::Response;
 use castor_oidc::Secret;
 use castor_oidc::claims::IdToken;
 use castor_oidc::jws::{Kind, sign};
-use castor_oidc::token::{Answer, DEVICE_CODE, Error, Grant as Wanted, check_verifier};
+use castor_oidc::token::{Answer, DEVICE_CODE, Error, Grant as TokenRequest, check_verifier};
 use castor_proto::ticket::{Payload, TicketId, TicketKey};
 use castor_signing::KeyKind;
 use http::{HeaderValue, StatusCode, header};
@@ -18,6 +18,7 @@ use super::issuer::Issuer;
 use super::keys::signing;
 use super::person::{acr_or_usual, amr};
 use super::sealed::{AccessToken, RefreshToken};
+use super::single_claims::SingleClaims;
 use crate::consents::LASTING;
 use crate::sign_in::request::{HttpRequest, RequestContext, log_ticket};
 use crate::sign_in::service_ticket::Destination;
@@ -54,6 +55,7 @@ struct SignIn<'a> {
     scopes: Vec<String>,
     /// What the next refresh token keeps, also when the application asks for less now.
     lasting: Vec<String>,
+    claims: &'a SingleClaims,
     acr: &'a [String],
     nonce: Option<&'a str>,
     /// When the grant ends. Nobody remembers for longer that it was revoked.
@@ -131,8 +133,8 @@ impl RequestContext<'_> {
 impl Oidc {
     async fn grant(&self, context: &RequestContext<'_>, form: &Form) -> Result<Granted, Error> {
         let client = context.client(form).await?;
-        match Wanted::read(form.iter())? {
-            Wanted::Code {
+        match TokenRequest::read(form.iter())? {
+            TokenRequest::Code {
                 code,
                 redirect_uri,
                 verifier,
@@ -140,11 +142,11 @@ impl Oidc {
                 let shown = (redirect_uri.as_deref(), verifier.as_deref());
                 self.for_code(context, &client, &code, shown).await
             }
-            Wanted::Refresh { token, scopes } => {
+            TokenRequest::Refresh { token, scopes } => {
                 self.for_refresh(context, &client, &token, scopes).await
             }
-            Wanted::Client { scopes } => context.for_itself(&client, &scopes),
-            Wanted::Device { code } => self.for_device(context, &client, &code).await,
+            TokenRequest::Client { scopes } => context.for_itself(&client, &scopes),
+            TokenRequest::Device { code } => self.for_device(context, &client, &code).await,
         }
     }
 
@@ -240,6 +242,7 @@ impl Oidc {
             grant,
             scopes: code.scopes.clone(),
             lasting: code.scopes.clone(),
+            claims: &code.claims,
             acr: &code.acr,
             nonce: code.nonce.as_deref(),
             until: first.unwrap_or(session.hard_expiry),
@@ -319,6 +322,7 @@ impl Oidc {
                 scopes
             },
             lasting: token.scopes,
+            claims: &token.claims,
             acr: &[],
             nonce: None,
             until,
@@ -368,6 +372,7 @@ impl Oidc {
             grant: sign_in.grant.into(),
             client: terms.client_id.clone(),
             scopes: scopes.clone(),
+            claims: sign_in.claims.userinfo.clone(),
             until,
         };
         let access = context.seal(&access).ok_or(Error::TemporarilyUnavailable)?;
@@ -376,6 +381,7 @@ impl Oidc {
                 grant: sign_in.grant.into(),
                 client: terms.client_id.clone(),
                 scopes: sign_in.lasting.clone(),
+                claims: sign_in.claims.clone(),
                 number,
             })
         });
@@ -405,10 +411,8 @@ impl Oidc {
     ) -> Result<Secret, Error> {
         let (client, session) = (sign_in.client, sign_in.session);
         let principal = &session.tgt.principal;
-        let told = client
-            .registered
-            .tell(principal, &sign_in.scopes, &context.names());
-        let Some(told) = told else {
+        let wanted = (&*sign_in.scopes, &*sign_in.claims.id_token);
+        let Some(told) = context.told_with(&client.registered, principal, wanted) else {
             let who = Some(principal.id.as_str());
             return Err(context.no_tokens(client, who, "the person has no user name here"));
         };

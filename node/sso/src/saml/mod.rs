@@ -2,7 +2,8 @@
 //!
 //! | path | file |
 //! |---|---|
-//! | `/idp/metadata`, `/idp/shibboleth`, `/idp/error` | [`metadata`] |
+//! | `/idp/metadata`, `/idp/shibboleth` | [`metadata`] |
+//! | `/idp/error` | [`error`] |
 //! | `/idp/profile/SAML2/…/SSO` | [`single_sign_on`] |
 //! | `/idp/profile/SAML2/…/SLO` | [`single_logout`] |
 //! | `/idp/profile/SAML2/SOAP/ECP` | [`ecp`]: a sign-in without a browser |
@@ -10,23 +11,29 @@
 //! A request for a sign-in is [checked](checks) once and sealed into a token ([`request`]). The login page carries the token as its
 //! `service`, so any node can go on, and [`answer`] writes the response in the end. Nothing is stored between the two.
 //!
+//! People can be told first what an application learns ([`attribute_notice`]), and what it says about itself ([`recipient`]).
+//!
 //! [`contexts`] compares the ways of signing in that an application accepts with what somebody did.
 //!
-//! [`keys`] has the keys that sign, [`castor_metadata`] the metadata of the applications, [`name_id`] and [`attributes`] what
-//! they learn, [`notices`] how they are told of a logout, [`errand`] what the browser brings them then.
+//! [`keys`] has the keys that sign, [`castor_metadata`] the metadata of the applications, [`release`] what they learn,
+//! [`name_id`] and [`attributes`] how that is written, [`notices`] how they are told of a logout, [`errand`] what the browser brings them then.
 
 mod answer;
 mod application;
+mod attribute_notice;
 mod attributes;
 mod checks;
 mod contexts;
 mod ecp;
 mod errand;
+mod error;
 mod issuer;
 mod keys;
 mod metadata;
 mod name_id;
 mod notices;
+mod recipient;
+mod release;
 mod request;
 mod single_logout;
 mod single_sign_on;
@@ -74,6 +81,8 @@ pub struct SamlState {
     pub metadata_ends: Option<Timestamp>,
     /// When the publisher that has not answered for longest did so.
     pub metadata_fetched: Option<Timestamp>,
+    /// How many servers gave no metadata, or none that can be accepted, when this node tried last.
+    pub metadata_failing: usize,
 }
 
 impl Sso {
@@ -100,7 +109,7 @@ impl Saml {
         let table: [(&str, MethodRouter<Arc<Sso>>); 10] = [
             (SAML_METADATA, get(metadata::get)),
             (SAML_SHIBBOLETH, get(metadata::get)),
-            (SAML_ERROR, get(metadata::error)),
+            (SAML_ERROR, get(error::get)),
             (SAML_REDIRECT_SSO, get(single_sign_on::redirect)),
             (SAML_POST_SSO, post(single_sign_on::post)),
             (
@@ -138,20 +147,13 @@ impl Saml {
 
     /// What an operator should look at.
     pub fn state(&self, now: Timestamp) -> SamlState {
-        let report = self.inner.providers.report(now);
-        let problems = report.iter().filter_map(|one| {
-            let (problem, entity_id) = (one.problem.as_ref()?, &one.entity_id);
-            Some(match entity_id {
-                Some(id) => format!("{id}: {problem}"),
-                None => problem.clone(),
-            })
-        });
-        let problems: Vec<String> = problems.collect();
+        let problems = self.inner.providers.problems(now);
         SamlState {
             problems: (!problems.is_empty()).then(|| problems.join("\n")),
             certificate_ends: self.inner.keys.load().ends(),
             metadata_ends: self.inner.providers.ends(),
             metadata_fetched: self.inner.providers.fetched(),
+            metadata_failing: self.inner.providers.failures().len(),
         }
     }
 

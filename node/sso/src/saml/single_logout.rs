@@ -193,7 +193,7 @@ impl Saml {
         let is_proven = match verified {
             Err(error) if says_nothing(&error) => false,
             verified => {
-                verified.map_err(|error| context.forged(&request.header.issuer, &error))?;
+                verified.map_err(|error| context.forged(&application, &error))?;
                 true
             }
         };
@@ -223,15 +223,13 @@ impl Saml {
     ) -> bool {
         let (application, request) = (&asked.application, &asked.request);
         let entity_id = &application.provider.entity_id;
-        let released = application
-            .registered
-            .release(&session.tgt.principal, entity_id);
         let config = context.sso.config.load();
+        let release = self.release(&config, application, &session.tgt.principal, &[]);
         let issuer = Issuer::of(&config);
-        let (Some(issuer), Some(released)) = (issuer, released) else {
+        let (Some(issuer), Some(release)) = (issuer, release) else {
             return false;
         };
-        let names = self.names(&config, entity_id, &session.tgt.principal, released.user);
+        let names = release.names;
         let is_known = |key: &TicketKey, format: Option<&str>| {
             let indexes = &request.session_indexes;
             let format = application.issued_format(format);
@@ -257,7 +255,7 @@ impl RequestContext<'_> {
         let next = provider.consumer(Wish::default()).ok();
         let next = next.map(|consumer| consumer.location.clone());
         let last = asked.last(relay_state);
-        let page = self.ask_for_application(&provider.entity_id, last, next);
+        let page = self.ask_for_application(Some(&provider.entity_id), last, next);
         page.unwrap_or_else(|| self.error(ErrorKind::Failed))
     }
 

@@ -7,7 +7,7 @@ use castor_proto::delta::ServiceKey;
 use castor_proto::ids::WallMs;
 use castor_proto::limits::SERVICES_MAX;
 use http::StatusCode;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinSet;
 
 use super::answer::{ANSWER_MAX, refusal};
@@ -17,7 +17,7 @@ use super::untold::{self, Untold};
 use super::{Carrier, FrontNotice, SessionEnd, Shared};
 use castor_config::clock;
 use castor_ops::audit::{Action, Event, masked};
-use castor_ops::outbound::{Call, CallError, Posted, Purpose, Target};
+use castor_ops::outbound::{CallError, OutboundRequest, Posted, Purpose, Target};
 
 /// Pause before the second attempt; each further pause is five times as long.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -60,6 +60,8 @@ pub(super) struct Job {
     failed: Vec<Untold>,
     /// Returned when every known application has been told or given up.
     place: Option<(OwnedSemaphorePermit, Waiting)>,
+    /// Learns whether the first attempt has told everybody.
+    receipt: Option<oneshot::Sender<bool>>,
 }
 
 /// Counts as waiting until it is dropped.
@@ -111,7 +113,7 @@ impl Shared {
     /// Makes one attempt. Returns the result and its description.
     async fn send(&self, notice: &Notice, posted: Posted) -> (Outcome, String) {
         let sent = async {
-            let call = Call {
+            let call = OutboundRequest {
                 purpose: Purpose::Logout,
                 target: Target::parse(&notice.url)?,
                 reach: notice.reach,
@@ -190,6 +192,14 @@ impl Job {
             browser,
             failed: plan.unreachable.iter().map(Untold::by_no_browser).collect(),
             place: Some((place, waiting)),
+            receipt: None,
+        }
+    }
+
+    pub(super) fn with_receipt(self, receipt: oneshot::Sender<bool>) -> Self {
+        Self {
+            receipt: Some(receipt),
+            ..self
         }
     }
 
@@ -277,6 +287,9 @@ impl Job {
         for attempt in 0..=retries {
             self.write_again(attempt == retries);
             self.attempt(attempt == retries).await;
+            if let Some(receipt) = self.receipt.take() {
+                let _ = receipt.send(self.left.is_empty() && self.failed.is_empty());
+            }
             self.note().await;
             if self.left.is_empty() && self.later.is_empty() {
                 break;

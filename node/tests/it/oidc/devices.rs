@@ -42,6 +42,7 @@ impl Stage {
         assert!(login.starts_with("/cas/login?service="), "{answer:?}");
         let answer = person.sign_in(self.router(nodes[1]), login).await;
         assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
+        assert!(answer.refuses_frames(), "{answer:?}");
         answer
     }
 
@@ -79,7 +80,7 @@ async fn a_device_gets_tokens_after_its_person_says_yes_whichever_nodes_they_ask
     let mut person = Browser::new();
     let typed = code.replace('-', "").to_lowercase();
     let page = stage.type_code(&mut person, [1, 2], &typed).await;
-    for shown in ["screen", code, "casuser"] {
+    for shown in ["Did you start this?", "screen", code, "casuser"] {
         assert!(page.body.contains(shown), "{shown}: {page:?}");
     }
     let answer = stage.answer(&mut person, 1, &page, "proceed").await;
@@ -197,4 +198,36 @@ async fn only_some_applications_can_use_devices_and_not_for_long() {
     let is_over = || tickets.now() >= end;
     stage.cluster.until("the code is too old", is_over).await;
     refused(&stage.poll(0, &begun).await, 400, "expired_token");
+}
+
+#[tokio::test]
+async fn one_address_cannot_let_devices_begin_without_end_at_either_path() {
+    let stage = Stage::start(1).await;
+    let fields = [
+        ("client_id", SCREEN.client_id),
+        ("response_type", "device_code"),
+    ];
+    let mut flood = Browser::from("192.0.2.7:50000");
+    let mut begun = 0;
+    let refusal = loop {
+        let answer = stage
+            .post(0, &mut flood, [BEGIN, TOKEN][begun % 2], &fields)
+            .await;
+        if answer.status != StatusCode::OK || begun == 200 {
+            break answer;
+        }
+        begun += 1;
+    };
+    assert!(begun >= 100, "{begun}: {refusal:?}");
+    refused(&refusal, 429, "temporarily_unavailable");
+    assert_eq!(refusal.header("retry-after"), "1");
+    // One in 4,096 other addresses shares the count of the flood.
+    let mut statuses = Vec::new();
+    for other in ["192.0.2.8:50000", "192.0.2.9:50000"] {
+        let answer = stage
+            .post(0, &mut Browser::from(other), BEGIN, &fields)
+            .await;
+        statuses.push(answer.status);
+    }
+    assert!(statuses.contains(&StatusCode::OK), "{statuses:?}");
 }

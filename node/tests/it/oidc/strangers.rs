@@ -1,17 +1,28 @@
 //! What strangers and curious programs do not get.
 
 use axum::http::StatusCode;
+use tracing_subscriber::filter::LevelFilter;
 
 use super::application::{
-    AUTHORIZE, NOTES, PHONE, PKCE, Stage, VERIFIER, WIKI, granted, refused, request, text,
+    AUTHORIZE, NOTES, PHONE, PKCE, Stage, TOKEN, USERINFO, VERIFIER, WIKI, definitions, granted,
+    refused, request, text,
 };
-use crate::util::{Answer, Browser};
+use crate::util::log::Log;
+use crate::util::{Answer, Browser, Callback, Options};
+
+/// An application that speaks CAS, and gets proxy-granting tickets.
+const PROXY: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 920,
+    "name": "Proxy", "serviceId": "^https://proxy\\.example\\.edu/.*", "evaluationOrder": -1,
+    "proxyPolicy": {
+      "@class": "org.apereo.cas.services.RegexMatchingRegisteredServiceProxyPolicy",
+      "pattern": "^https://localhost(:\\d+)?/pgt.*$"}}"#;
 
 /// Asserts that this is a page of Castor which leads nowhere.
 #[track_caller]
 fn leads_nowhere(answer: &Answer, what: &str) {
     assert!(answer.status.is_client_error(), "{what}: {answer:?}");
     assert_eq!(answer.header("location"), "", "{what}");
+    assert!(answer.refuses_frames(), "{what}");
     assert!(answer.header("content-type").starts_with("text/html"));
     for leading in ["<form", "<script", "http-equiv", "evil"] {
         assert!(!answer.body.contains(leading), "{what}: {answer:?}");
@@ -77,7 +88,13 @@ async fn nothing_goes_to_an_address_that_is_not_registered() {
 
 #[tokio::test]
 async fn one_kind_of_ticket_does_not_pass_for_another() {
-    let stage = Stage::start(1).await;
+    let mut services = definitions();
+    services.push(PROXY);
+    let options = Options {
+        services,
+        ..Options::default()
+    };
+    let stage = Stage::with(1, options).await;
     let mut browser = Browser::new();
     let back = stage.sign_in(&mut browser, NOTES, &[]).await;
     let (code, router) = (&back["code"], stage.router(0));
@@ -99,21 +116,29 @@ async fn one_kind_of_ticket_does_not_pass_for_another() {
         refused(&answer, 400, "invalid_grant");
     }
 
-    let portal = "https://portal.example.edu/";
+    let portal = "https://proxy.example.edu/";
     let login = format!("/cas/login?service={portal}");
     let ticket = browser.get(router, &login).await.ticket().unwrap();
     for other in [&*ticket, access, text(&tokens, "refresh_token")] {
         let answer = stage.redeem(0, NOTES, other, &[]).await;
         refused(&answer, 400, "invalid_grant");
     }
-    let says = validate(portal, &ticket).await;
+    let callback = Callback::start("200 OK").await;
+    callback.is_trusted_by(&stage.cluster);
+    let proxying = format!("{ticket}&pgtUrl=https://localhost:{}/pgt", callback.port);
+    let says = validate(portal, &proxying).await;
     assert!(says.contains("authenticationSuccess"), "{says}");
+    let pgt = callback.parameter("pgtId");
+    let answer = stage.renew(0, NOTES, &pgt, &[]).await;
+    refused(&answer, 400, "invalid_grant");
     assert_eq!(stage.userinfo(0, access).await.status, StatusCode::OK);
 }
 
 #[tokio::test]
-async fn the_audit_has_no_secrets() {
+async fn log_and_audit_have_no_secrets() {
     let stage = Stage::start(1).await;
+    let log = Log::default();
+    let _logging = log.begin(LevelFilter::TRACE);
     let code = stage.code(PHONE, &PKCE).await;
     let shown = [("code_verifier", VERIFIER)];
     let phone = granted(&stage.redeem(0, PHONE, &code, &shown).await);
@@ -143,9 +168,21 @@ async fn the_audit_has_no_secrets() {
         let names = ["access_token", "refresh_token", "id_token"];
         secrets.extend(names.map(|name| text(tokens, name).to_owned()));
     }
+    // Some have them in the address.
+    let [access, hint] = ["access_token", "id_token"].map(|name| text(&second, name));
+    granted(&stage.userinfo(0, access).await);
+    for path in [
+        format!("{USERINFO}?access_token={access}"),
+        format!("{TOKEN}?client_id=notes&client_secret={}", NOTES.secret),
+        request(NOTES, &[("id_token_hint", hint)]),
+        format!("/cas/oidc/oidcLogout?id_token_hint={hint}"),
+    ] {
+        Browser::new().get(stage.router(0), &path).await;
+    }
+    assert!(!log.answered().is_empty());
     let events = stage.cluster.audit(0);
     let all: Vec<String> = events.iter().map(ToString::to_string).collect();
-    let all = all.join("\n");
+    let all = all.join("\n") + &log.text();
     for told in [
         "tokens for phone",
         "tokens for notes",

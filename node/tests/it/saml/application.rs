@@ -96,6 +96,28 @@ impl Stage {
         Self::begin((&metadata(WIKI, ""), &fields), vec![], true).await
     }
 
+    /// Beside the wiki, shops have their metadata on loopback, signed by the key of this certificate.
+    pub(super) async fn fetching(place: &str, certificate: &str) -> Self {
+        let loopback = ("outbound.private_networks", "127.0.0.0/8");
+        let stage = Self::begin((&metadata(WIKI, ""), ""), vec![loopback], true).await;
+        let definition = serde_json::json!({
+            "@class": "org.apereo.cas.support.saml.services.SamlRegisteredService", "id": 91, "name": "Federation",
+            "serviceId": "https://shop.+", "metadataLocation": place, "metadataSignatureLocation": certificate,
+        });
+        let change = Change {
+            id: Id::new(castor_cluster::documents::SERVICE, "91"),
+            content: Some(definition.to_string()),
+            seen: Seen::Any,
+        };
+        let node = &stage.cluster.nodes[0];
+        let documents = node.documents.as_ref().unwrap();
+        documents.change(vec![change], "test").await.unwrap();
+        let is_there = || node.sso.services.by_id(91).is_some();
+        stage.cluster.until("the definition counts", is_there).await;
+        stage.refresh(&[stored_key()]);
+        stage
+    }
+
     async fn with(metadata: &str) -> Self {
         Self::of(metadata, "", vec![]).await
     }
@@ -110,6 +132,16 @@ impl Stage {
     }
 
     async fn begin(
+        wiki: (&str, &str),
+        settings: Vec<(&'static str, &'static str)>,
+        documents: bool,
+    ) -> Self {
+        Self::of_nodes(1, wiki, settings, documents).await
+    }
+
+    /// Only a single node can keep documents.
+    pub(super) async fn of_nodes(
+        nodes: usize,
         (metadata, fields): (&str, &str),
         settings: Vec<(&'static str, &'static str)>,
         documents: bool,
@@ -129,7 +161,7 @@ impl Stage {
             documents,
             ..Options::default()
         };
-        let cluster = Cluster::start(1, options).await;
+        let cluster = Cluster::start(nodes, options).await;
         let stage = Self {
             cluster,
             _folder: folder,
@@ -157,8 +189,9 @@ impl Stage {
     /// Signs with these keys, and reads metadata again.
     pub(super) fn refresh(&self, keys: &[StoredKey]) {
         let keys: Vec<_> = keys.iter().map(|key| key.to_text().into()).collect();
-        let node = &self.cluster.nodes[0];
-        node.saml.refresh(&keys, &node.sso.services, now());
+        for node in &self.cluster.nodes {
+            node.saml.refresh(&keys, &node.sso.services, now());
+        }
     }
 
     pub(super) async fn get(&self, browser: &mut Browser, path: &str) -> Answer {
@@ -175,11 +208,11 @@ impl Stage {
         browser.post(router, path, fields).await
     }
 
-    async fn ask(&self, asked: &Asked) -> Answer {
+    async fn ask(&self, asked: &SentBy) -> Answer {
         let mut browser = Browser::new();
         match asked {
-            Asked::Url(url) => self.get(&mut browser, url).await,
-            Asked::Form(path, fields) => {
+            SentBy::Url(url) => self.get(&mut browser, url).await,
+            SentBy::Form(path, fields) => {
                 let fields = fields.iter().map(|(a, b)| (a.as_str(), b.as_str()));
                 self.post(&mut browser, path, &fields.collect::<Vec<_>>())
                     .await
@@ -188,7 +221,7 @@ impl Stage {
     }
 
     /// Sends a request that must be refused: by a page of Castor that leads nowhere, with a record, and at once.
-    pub(super) async fn refuses(&self, name: &str, asked: Asked) {
+    pub(super) async fn refuses(&self, name: &str, asked: SentBy) {
         // A machine that is busy with other tests may make the node unready for a moment.
         let handle = &self.cluster.nodes[0].handle;
         let is_ready = || handle.readiness() == Readiness::Ready;
@@ -213,7 +246,7 @@ impl Stage {
 }
 
 /// How a message is sent.
-pub(super) enum Asked {
+pub(super) enum SentBy {
     Url(String),
     Form(&'static str, Vec<(String, String)>),
 }
@@ -294,9 +327,9 @@ pub(super) fn signed(draft: Draft, key: &Credential) -> String {
 }
 
 /// A form with a message.
-pub(super) fn posted(path: &'static str, text: &str) -> Asked {
+pub(super) fn posted(path: &'static str, text: &str) -> SentBy {
     let fields = binding::post::fields(Kind::Request, text, None);
-    Asked::Form(path, fields)
+    SentBy::Form(path, fields)
 }
 
 /// The response in a page that sends its form by itself.

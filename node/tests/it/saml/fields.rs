@@ -9,14 +9,14 @@ use castor_saml::xml::Element;
 use jiff::{SignedDuration, Timestamp};
 
 use super::application::{
-    Asked, CONSUMER, REDIRECT_SSO, Stage, WIKI, curve_key, foreign_key, metadata, now, own_key,
+    CONSUMER, REDIRECT_SSO, SentBy, Stage, WIKI, curve_key, foreign_key, metadata, now, own_key,
     redirected, sent, stored_key, url,
 };
 use crate::util::Browser;
 
 const STATUS: &str = "urn:oasis:names:tc:SAML:2.0:status:";
-const PERSISTENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
-const TRANSIENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
+pub(super) const PERSISTENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
+pub(super) const TRANSIENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
 
 pub(super) fn request() -> AuthnRequest {
     AuthnRequest {
@@ -51,19 +51,19 @@ pub(super) async fn answered(stage: &Stage, browser: &mut Browser, text: &str) -
     sent(&answer)
 }
 
-async fn answer_to(stage: &Stage, request: &AuthnRequest) -> Element {
+pub(super) async fn answer_to(stage: &Stage, request: &AuthnRequest) -> Element {
     answered(stage, &mut Browser::new(), request.write().text()).await
 }
 
 /// The codes of a refusal, without what all begin with.
-fn refusal(response: &Element) -> [String; 2] {
+pub(super) fn refusal(response: &Element) -> [String; 2] {
     let status = response.required(PROTOCOL, "Status").unwrap();
     let code = status.required(PROTOCOL, "StatusCode").unwrap();
     let detail = code.required(PROTOCOL, "StatusCode").unwrap();
     [code, detail].map(|code| code.attribute("Value").unwrap().replace(STATUS, ""))
 }
 
-fn name_id(response: &Element) -> &Element {
+pub(super) fn name_id(response: &Element) -> &Element {
     let assertion = response.required(ASSERTION, "Assertion").unwrap();
     let subject = assertion.required(ASSERTION, "Subject").unwrap();
     subject.required(ASSERTION, "NameID").unwrap()
@@ -342,7 +342,7 @@ async fn a_definition_can_accept_requests_that_are_signed_with_sha1() {
         let weak = path.replace("rsa-sha256", "rsa-sha1");
         let weak = weak.replace("2001%2F04%2Fxmldsig-more", "2000%2F09%2Fxmldsig");
         assert_ne!(weak, path);
-        stage.refuses(says, Asked::Url(weak)).await;
+        stage.refuses(says, SentBy::Url(weak)).await;
         let events = stage.cluster.audit(0);
         assert!(
             events.last().unwrap().to_string().contains(says),
@@ -357,7 +357,11 @@ async fn metadata_tells_where_errors_lead_and_is_sent_only_when_it_changed() {
     let mut browser = Browser::new();
     let first = stage.get(&mut browser, "/cas/idp/metadata").await;
     let page = "https://sso.example.edu/cas/idp/error";
-    assert!(first.body.contains(&format!("errorURL=\"{page}\"")));
+    assert!(
+        first
+            .body
+            .contains(&format!("errorURL=\"{page}?code=ERRORURL_CODE&amp;"))
+    );
     let answer = stage.get(&mut browser, "/cas/idp/error?x=y").await;
     assert_eq!(answer.status, StatusCode::OK);
     let tag = first.header("etag");

@@ -3,6 +3,7 @@
 //! The hidden fields of the login form are written here and not in the template, because scripts search for them byte
 //! for byte. A template only places them.
 
+mod application_error;
 mod consent;
 mod device;
 mod factor;
@@ -20,6 +21,7 @@ use super::messages::{self, Texts};
 use super::paths::OIDC_DEVICE;
 use super::{Look, templates};
 
+pub use application_error::{ApplicationErrorPage, Missed};
 pub use consent::{ConsentPage, learns};
 pub use device::{CodeFailure, DevicePage, DeviceQuestion};
 pub use factor::{
@@ -53,6 +55,8 @@ pub enum Failure {
     Changed,
     /// Too many codes of the second factor were wrong.
     Factor,
+    /// The browser has not sent back a cookie that it got a moment ago.
+    Cookies,
 }
 
 /// The problem with an account, for a person who has proved that it is theirs.
@@ -100,6 +104,7 @@ impl Failure {
             Self::Account(state) => state.key(),
             Self::Changed => "failed_changed",
             Self::Factor => "failed_factor",
+            Self::Cookies => "failed_cookies",
         }
     }
 
@@ -117,6 +122,8 @@ impl Failure {
             Self::Credentials | Self::Account(_) | Self::Changed | Self::Factor => {
                 StatusCode::UNAUTHORIZED
             }
+            // The same as for everybody else without a session.
+            Self::Cookies => StatusCode::OK,
             Self::Origin => StatusCode::FORBIDDEN,
             Self::Throttled { .. } => StatusCode::LOCKED,
             Self::Missing | Self::Form | Self::Expired => StatusCode::BAD_REQUEST,
@@ -245,6 +252,8 @@ pub enum Page {
     Warn(Box<WarnPage>),
     /// Asks whether an application may learn something.
     Consent(Box<ConsentPage>),
+    /// Says what an application learns, without a question.
+    AttributeNotice(Box<ConsentPage>),
     /// Says that the password expires soon.
     Expiring(Box<ExpiringPage>),
     /// Asks for a new password.
@@ -276,6 +285,8 @@ pub enum Page {
         /// Hidden fields.
         fields: Vec<(String, String)>,
     },
+    /// Says why an application has not let somebody in.
+    ApplicationError(Box<ApplicationErrorPage>),
     /// An error page.
     Error {
         /// Its kind.
@@ -306,6 +317,7 @@ impl Look {
             }
             Page::Warn(warn) => ("warn.html", warn_context(warn, &own_url("login"), texts)),
             Page::Consent(page) => ("consent.html", page.context(texts)),
+            Page::AttributeNotice(page) => ("attribute_notice.html", page.context(texts)),
             Page::Expiring(page) => ("expiring.html", page.context(texts)),
             Page::NewPassword(page) => ("new_password.html", page.context(texts)),
             Page::Factor(page) => ("factor.html", page.context(texts)),
@@ -336,6 +348,10 @@ impl Look {
                 service,
                 fields,
             } => ("post.html", post_context(action, service, fields, texts)),
+            Page::ApplicationError(page) => {
+                let context = page.context(&own_url("account"), texts);
+                ("application_error.html", context)
+            }
             Page::Error { kind, reference } => {
                 let login_url = own_url("login");
                 let own = error_context(*kind, reference.as_deref(), &login_url, texts);

@@ -5,7 +5,8 @@ use minijinja::{Value, context};
 use super::{
     AccountState, ConsentPage, DevicePage, ErrorKind, ExpiringPage, FactorFailure, FactorField,
     FactorNotice, FactorNoticePage, FactorPage, Failure, LoginPage, NewCodes, NewPasswordPage,
-    NotTaken, Page, Part, PasswordEnd, ServiceInfo, WarnPage, device, flow_fields, signed_out,
+    NotTaken, Page, Part, PasswordEnd, ServiceInfo, WarnPage, application_error, device,
+    flow_fields, signed_out,
 };
 use crate::language::LanguageWishes;
 use crate::{Look, WebError};
@@ -55,6 +56,10 @@ fn rehearse_in(look: &Look, wanted: &LanguageWishes<'_>) -> Result<(), WebError>
     let says = "consent.html: it must place {{ flow_fields }} and {{ refuse_fields }} in forms of their own, or people \
                 cannot answer";
     expect(&consent, &[full_consent().allow_fields(), refuse], says)?;
+    let told = render(&Page::AttributeNotice(Box::new(full_consent())))?;
+    let says =
+        "attribute_notice.html: the form must place {{ flow_fields }}, or people cannot continue";
+    expect(&told, &[full_consent().allow_fields()], says)?;
     let expiring = render(&Page::Expiring(Box::new(full_expiring())))?;
     let fields = flow_fields(&full_expiring().execution, "proceed");
     let says = "expiring.html: the form must place {{ flow_fields }}, or people cannot continue";
@@ -105,6 +110,7 @@ pub(super) fn plain_pages() -> Vec<Page> {
         Page::Login(Box::default()),
         Page::Warn(Box::default()),
         Page::Consent(Box::default()),
+        Page::AttributeNotice(Box::default()),
         Page::Factor(Box::new(FactorPage {
             parts: vec![("code", Part::default()), ("key", Part::default())],
             ..FactorPage::default()
@@ -121,6 +127,8 @@ pub(super) fn plain_pages() -> Vec<Page> {
         },
     ];
     pages.extend(device::samples().map(|page| Page::Device(Box::new(page))));
+    let samples = application_error::samples();
+    pages.extend(samples.map(|page| Page::ApplicationError(Box::new(page))));
     pages.extend(ErrorKind::ALL.map(|kind| Page::Error {
         kind,
         reference: Some("1234abcd".into()),

@@ -6,7 +6,7 @@ use castor_documents::Stamp;
 use castor_proto::ids::NodeName;
 use proptest::prelude::*;
 
-use super::super::kept;
+use super::super::versions_kept;
 use super::*;
 use castor_config::clock::Rng;
 
@@ -28,7 +28,7 @@ impl Machine {
     fn new(number: u64) -> Self {
         Self {
             name: NodeName::parse(&format!("n{number}")).unwrap(),
-            versions: Versions::new(kept),
+            versions: Versions::new(versions_kept),
             vault: Vault::default(),
             keys: BTreeSet::from([1]),
             removed: BTreeSet::new(),
