@@ -293,7 +293,8 @@ impl std::fmt::Debug for Chain {
 impl Chain {
     /// The name of a handler, as it has it itself.
     pub fn handler(&self, name: &str) -> Option<&'static str> {
-        let mut names = self.handlers.iter().map(|handler| handler.name());
+        let names = self.handlers.iter().map(|handler| handler.name());
+        let mut names = names.chain([castor_config::upstream::HANDLER]);
         names.find(|known| *known == name)
     }
 

@@ -6,6 +6,7 @@ use super::attributes::AttributeSources;
 use super::ldap::Directories;
 use super::schema::{Reader, section};
 use super::types::{Cidr, Period};
+use super::upstream::Upstreams;
 use super::value::{ListItem, Mismatch, Value, from_string};
 
 section! {
@@ -19,6 +20,12 @@ section! {
         /// `[[authn.attributes]]` for each. [Attributes](../operating/attributes.md) lists the keys
         /// of such a table.
         attributes: AttributeSources = "", Reload;
+        /// Other providers at which people sign in, with one table `[[authn.upstream]]` for each.
+        /// [Other providers](../operating/upstream.md) lists the keys of such a table.
+        upstream: Upstreams = "", Reload;
+        /// Whether the login page asks for a password beside the providers of `authn.upstream`. If not,
+        /// operators find the form at `/login?choose=password`.
+        show_password: bool = "true", Reload;
         /// Domains that people may type with their user name. With `EXAMPLE` and `example.edu`,
         /// Castor takes `EXAMPLE\ada` and `ada@example.edu` for `ada`. Names with other domains stay
         /// as they are. Leave it empty if the accounts themselves have such names. Must be the same

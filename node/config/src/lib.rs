@@ -40,6 +40,7 @@ pub mod source;
 pub mod text;
 mod tickets;
 pub mod types;
+pub mod upstream;
 mod validation;
 pub mod value;
 mod web;
@@ -216,6 +217,11 @@ impl Config {
         self.mail.check(reader);
         self.web.notice.check(reader);
         let public_url = self.http.public_url.as_ref();
+        if public_url.is_none() && !self.authn.upstream.0.is_empty() {
+            let says =
+                "must be set, because the providers in authn.upstream send people back to it";
+            reader.note_key("http.public_url", says);
+        }
         self.factors
             .check(reader, self.voters().is_empty(), public_url);
     }

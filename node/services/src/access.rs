@@ -12,6 +12,7 @@ use http::HeaderMap;
 
 use super::attributes;
 use super::pattern::Pattern;
+use super::upstream::UpstreamPolicy;
 
 /// The parts of a request that rules look at.
 #[derive(Debug, Clone, Copy)]
@@ -86,6 +87,8 @@ pub struct Rules {
     pub until: Option<WallMs>,
     /// What the request must match.
     pub request: Vec<RequestRule>,
+    /// Where people may have signed in.
+    pub upstream: UpstreamPolicy,
 }
 
 /// Holds when a value of the attribute contains a match of one of the patterns.
@@ -127,6 +130,7 @@ impl Default for Rules {
             from: None,
             until: None,
             request: Vec::new(),
+            upstream: UpstreamPolicy::default(),
         }
     }
 }
@@ -180,6 +184,14 @@ impl AccessStrategy {
                 all: true, members, ..
             } => members.iter().all(Self::sso_enabled),
             Self::Chain { members, .. } => members.iter().any(Self::sso_enabled),
+        }
+    }
+
+    /// Whether people may come from this provider, or with `None` by their password. In a chain every member must agree.
+    pub fn takes_way(&self, provider: Option<&str>) -> bool {
+        match self {
+            Self::Rules(rules) => rules.upstream.allows(provider),
+            Self::Chain { members, .. } => members.iter().all(|m| m.takes_way(provider)),
         }
     }
 

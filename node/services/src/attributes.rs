@@ -13,14 +13,16 @@ pub fn get<'a>(attributes: &'a [(String, Vec<String>)], name: &str) -> Option<&'
 }
 
 /// The values that rules about people see: those of the attribute, and the kind of credential of
-/// the sign-in under the name that Apereo CAS uses. There is one kind.
+/// the sign-in under the name that Apereo CAS uses.
 pub fn seen_by_rules<'a>(
     attributes: &'a [(String, Vec<String>)],
     name: &str,
 ) -> impl Iterator<Item = &'a str> {
     let is_fact = name.eq_ignore_ascii_case("credentialType");
     let values = get(attributes, name).unwrap_or_default();
-    let fact = is_fact.then_some("UsernamePasswordCredential");
+    // A sign-in at another provider has noted its kind among the attributes.
+    let by_password = is_fact && get(attributes, super::upstream::MARK).is_none();
+    let fact = by_password.then_some("UsernamePasswordCredential");
     values.iter().map(String::as_str).chain(fact)
 }
 

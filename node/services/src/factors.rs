@@ -6,6 +6,7 @@
 use castor_proto::ticket::Principal;
 
 use super::attributes::{self, Attributes};
+use super::upstream;
 
 /// The attribute that has the ids of the factors.
 pub const CONTEXT: &str = castor_config::Factors::CONTEXT;
@@ -143,7 +144,7 @@ pub fn marks(attributes: &[(String, Vec<String>)]) -> impl Iterator<Item = &(Str
 
 /// The attributes of a person without those that only a sign-in may set.
 pub fn without_marks(mut attributes: Attributes) -> Attributes {
-    attributes.retain(|(name, _)| !is_mark(name));
+    attributes.retain(|(name, _)| !is_mark(name) && !upstream::is_mark(name));
     attributes
 }
 

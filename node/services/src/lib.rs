@@ -48,6 +48,7 @@ mod testing;
 pub mod trial;
 pub mod twins;
 pub mod uploaded;
+pub mod upstream;
 pub mod url;
 pub mod yaml;
 

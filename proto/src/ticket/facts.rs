@@ -24,22 +24,30 @@ pub struct BodyFacts {
 }
 
 /// To whom a session belongs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionOwner<'a> {
     /// Id of the principal.
     pub principal: &'a str,
     /// When the session started.
     pub created: WallMs,
+    /// The values of the attribute [`SessionOwner::ALIASES`].
+    pub aliases: Vec<&'a str>,
 }
 
 impl<'a> SessionOwner<'a> {
+    /// The attribute with other names by which a session is found: those that the provider knows at which it began.
+    pub const ALIASES: &'static str = "castorAliases";
+
     /// Reads an encoded body. `None` if it is not that of a session.
     pub fn of(bytes: &'a [u8]) -> Option<Self> {
         let (session, _) = codec::decode_first::<Session<'a>>(bytes).ok()?;
         let Payload::Tgt(tgt) = session.payload;
+        let mut attributes = tgt.attributes.into_iter();
+        let aliases = attributes.find(|(name, _)| *name == Self::ALIASES);
         Some(Self {
             principal: tgt.principal,
             created: session.created,
+            aliases: aliases.map(|(_, values)| values).unwrap_or_default(),
         })
     }
 }

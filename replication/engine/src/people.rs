@@ -2,7 +2,7 @@
 //!
 //! Only the engine writes to it, for each session that starts or ends, so it has exactly the live sessions of
 //! the store. A person is a short digest here, to keep the index small: now and then two people share one,
-//! so [`super::Store::sessions_of`] compares the names.
+//! so [`super::Store::sessions_of`] compares the names. The aliases of a session are in the index as further people.
 
 use std::collections::BTreeSet;
 
@@ -39,13 +39,16 @@ impl People {
         let Some(owner) = SessionOwner::of(body) else {
             return 0;
         };
-        let (set, person) = self.find(owner.principal);
-        let place = place(person, session.0);
-        set.write(|places| match came {
-            true if places.insert(place) => SESSION_BYTES,
-            false if places.remove(&place) => -SESSION_BYTES,
-            _ => 0,
-        })
+        let change = |name: &str| {
+            let (set, person) = self.find(name);
+            let place = place(person, session.0);
+            set.write(|places| match came {
+                true if places.insert(place) => SESSION_BYTES,
+                false if places.remove(&place) => -SESSION_BYTES,
+                _ => 0,
+            })
+        };
+        change(owner.principal) + owner.aliases.into_iter().map(change).sum::<i64>()
     }
 
     /// The sessions of everybody with the digest of this person, at most `most`.
@@ -115,7 +118,10 @@ mod tests {
             payload: Payload::Tgt(Tgt {
                 principal: Principal {
                     id: format!("person{who}"),
-                    attributes: Vec::new(),
+                    attributes: vec![(
+                        SessionOwner::ALIASES.to_owned(),
+                        vec![format!("alias{who}")],
+                    )],
                 },
                 authenticated_at: created,
                 handler: "test".into(),
@@ -173,6 +179,10 @@ mod tests {
                         let more = store.may_have_more_sessions(&name, most);
                         prop_assert_eq!(more, sessions.len() > most);
                     }
+                    let alias = format!("alias{who}");
+                    prop_assert_eq!(&store.sessions_with_alias(&alias), &sessions);
+                    prop_assert!(store.sessions_of(&alias).is_empty());
+                    prop_assert!(store.sessions_with_alias(&name).is_empty());
                     prop_assert_eq!(sessions, searched(&store, who));
                 }
             }

@@ -209,11 +209,24 @@ impl Store {
     /// The sessions of a person that are not destroyed, sorted by their start and then by key, so that the order
     /// is the same on every node. Includes idle sessions that are not deleted yet.
     pub fn sessions_of(&self, principal: &str) -> Vec<TicketKey> {
-        let keys = self.people.sessions_like(principal, usize::MAX);
+        self.sessions_named(principal, |owner| owner.principal == principal)
+    }
+
+    /// The same for the sessions that have this among their [aliases](SessionOwner::ALIASES).
+    pub fn sessions_with_alias(&self, alias: &str) -> Vec<TicketKey> {
+        self.sessions_named(alias, |owner| owner.aliases.contains(&alias))
+    }
+
+    fn sessions_named(
+        &self,
+        name: &str,
+        is_meant: impl Fn(&SessionOwner<'_>) -> bool,
+    ) -> Vec<TicketKey> {
+        let keys = self.people.sessions_like(name, usize::MAX);
         let own = keys.into_iter().filter_map(|key| {
             self.table(&key).read(&key, |record| {
                 let owner = SessionOwner::of(record.body()?)?;
-                (owner.principal == principal).then_some((owner.created, key))
+                is_meant(&owner).then_some((owner.created, key))
             })?
         });
         let mut sessions: Vec<(WallMs, TicketKey)> = own.collect();

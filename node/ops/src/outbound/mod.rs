@@ -63,6 +63,10 @@ pub enum Purpose {
     ProxyCallback,
     /// Metadata of SAML applications is fetched.
     Metadata,
+    /// A provider at which people sign in is asked.
+    Upstream,
+    /// Duo is asked.
+    Duo,
 }
 
 impl Purpose {
@@ -71,6 +75,8 @@ impl Purpose {
             Self::Logout => "logout",
             Self::ProxyCallback => "proxy_callback",
             Self::Metadata => "metadata",
+            Self::Upstream => "upstream",
+            Self::Duo => "duo",
         }
     }
 }

@@ -8,6 +8,7 @@ use super::reader::{Fields, Unknown};
 use super::scripted;
 use crate::access::{AccessStrategy, AttributeRule, RequestPart, RequestRule, Rules};
 use crate::pattern::{Extent, Pattern};
+use crate::upstream::UpstreamPolicy;
 
 const SUPPORTED: &str = "supported are Default..., TimeBased..., HttpRequest... and \
                          ChainingRegisteredServiceAccessStrategy";
@@ -51,13 +52,31 @@ fn common(policy: &mut Fields<'_, '_>, rules: &mut Rules) {
     let ignore_case = policy.flag("caseInsensitive", false);
     rules.required = attributes(policy, "requiredAttributes", ignore_case);
     rules.rejected = attributes(policy, "rejectedAttributes", ignore_case);
-    if let Some(mut delegated) = policy.object("delegatedAuthenticationPolicy") {
-        if delegated.flag("exclusive", false) {
-            delegated.error_at("exclusive", "signing in elsewhere is not supported");
-        }
-        delegated.abandon();
+    if let Some(delegated) = policy.object("delegatedAuthenticationPolicy") {
+        rules.upstream = upstream(delegated);
     }
     policy.ignore(&["order"]);
+}
+
+/// `delegatedAuthenticationPolicy`
+fn upstream(mut policy: Fields<'_, '_>) -> UpstreamPolicy {
+    let named = policy.texts("allowedProviders").unwrap_or_default();
+    let allows_all = policy.flag("permitUndefined", true) && named.is_empty();
+    let exclusive = policy.flag("exclusive", false);
+    if exclusive && !allows_all && named.iter().all(String::is_empty) {
+        let says = "allows no password, and allowedProviders no provider: nobody could get in";
+        policy.error_at("exclusive", says);
+    }
+    if policy.text("selectionStrategy").is_some() {
+        let says = "scripts are not run, so people choose among allowedProviders; name one there, with exclusive, to \
+                    send them to it at once";
+        policy.warn_at("selectionStrategy", says);
+    }
+    policy.abandon();
+    UpstreamPolicy {
+        allowed: (!allows_all).then_some(named),
+        exclusive,
+    }
 }
 
 /// Facts about a sign-in that rules in Apereo CAS see besides a person's attributes. The kind of

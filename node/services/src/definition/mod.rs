@@ -40,6 +40,7 @@ use super::pattern::{Extent, Needles, Pattern, TooHard};
 use super::proxy::ProxyPolicy;
 use super::release::{AttributeRelease, Choice, Provider, Released, UsernameProvider};
 use super::saml::SamlTerms;
+use super::upstream;
 use castor_config::text::look_alike;
 use castor_config::types::SignInProtocol;
 use reader::{Fields, Unknown};
@@ -449,7 +450,10 @@ impl RegisteredService {
     pub fn access(&self, principal: &Principal, handler: &str, asking: &Asking<'_>) -> Access {
         if !self.is_open(asking) {
             Access::Closed
-        } else if self.handlers.admit(handler) && self.access.admits(principal, asking) {
+        } else if self.handlers.admit(upstream::handler(principal, handler))
+            && self.access.takes_way(upstream::provider(principal))
+            && self.access.admits(principal, asking)
+        {
             Access::Granted
         } else {
             Access::Refused
@@ -460,7 +464,16 @@ impl RegisteredService {
     pub fn takes_session(&self, session: &SessionFacts<'_>) -> bool {
         let wants_new =
             self.factors.force && !self.factors.wanted(session.principal, false).is_empty();
-        !wants_new && self.access.sso_enabled() && self.participation.accepts(session)
+        !wants_new
+            && self.takes_way(upstream::provider(session.principal))
+            && self.access.sso_enabled()
+            && self.participation.accepts(session)
+    }
+
+    /// Whether people may come from this provider, or with `None` by their password.
+    pub fn takes_way(&self, provider: Option<&str>) -> bool {
+        let has_handler = provider.is_none() || self.handlers.admit(upstream::HANDLER);
+        has_handler && self.access.takes_way(provider)
     }
 
     /// Whether matching a URL may need many steps.

@@ -28,6 +28,7 @@ use super::key::EncryptingKey;
 use super::official::{is_same, official, plain};
 use super::oidc::ScopeClaims;
 use super::pattern::Pattern;
+use super::upstream;
 use provider::Ground;
 
 /// Names of the CAS protocol's own elements: an attribute with such a name would corrupt the answer for
@@ -432,6 +433,7 @@ impl AttributeRelease {
         let (mut released, mut decided) = (Attributes::new(), Vec::new());
         for policy in &self.policies {
             let mut available = own.clone();
+            available.retain(|(name, _)| !upstream::is_mark(name));
             for (name, values) in &released {
                 attributes::set(&mut available, name.clone(), values.clone());
             }
@@ -485,7 +487,7 @@ impl AttributeRelease {
         }
         if self.authentication {
             let marks = factors::marks(&principal.attributes);
-            for (name, values) in marks {
+            for (name, values) in marks.chain(upstream::facts(&principal.attributes)) {
                 attributes::set(&mut attributes, name.clone(), values.clone());
             }
         }

@@ -1,0 +1,240 @@
+//! The keys of `[[authn.upstream]]` that belong to one protocol.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use serde::Deserialize;
+
+use super::{Mistake, as_value};
+use crate::types::Cidr;
+
+/// Parameters of a request that Castor sets itself.
+const OWN_PARAMETERS: [&str; 12] = [
+    "client_id",
+    "code_challenge",
+    "code_challenge_method",
+    "max_age",
+    "nonce",
+    "redirect_uri",
+    "request",
+    "request_uri",
+    "response_mode",
+    "response_type",
+    "scope",
+    "state",
+];
+
+/// How Castor speaks with a provider.
+#[derive(Clone, Copy, Debug)]
+pub enum Protocol<'a> {
+    /// OpenID Connect.
+    Oidc(&'a Oidc),
+    /// The OAuth 2 of GitHub.
+    GitHub(&'a GitHub),
+    /// SAML 2.
+    Saml(&'a Saml),
+    /// CAS 2 or 3.
+    Cas(&'a Cas),
+    /// The proxy says who it is.
+    Header(&'a Header),
+}
+
+/// A provider of OpenID Connect.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Oidc {
+    /// Its issuer, below which `/.well-known/openid-configuration` is.
+    pub issuer: String,
+    /// What it calls Castor.
+    pub client_id: String,
+    /// The file with Castor's secret there.
+    pub client_secret_file: PathBuf,
+    /// What Castor asks for.
+    #[serde(default = "oidc_scope")]
+    pub scope: String,
+    /// Further parameters of each request, such as `domain_hint`.
+    #[serde(default)]
+    pub parameters: BTreeMap<String, String>,
+    /// The tenants of Entra ID that count, where the issuer is that of many.
+    #[serde(default)]
+    pub tenants: Vec<String>,
+}
+
+/// GitHub, or a server of GitHub Enterprise.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GitHub {
+    /// The address of a server of one's own.
+    pub url: Option<String>,
+    /// What it calls Castor.
+    pub client_id: String,
+    /// The file with Castor's secret there.
+    pub client_secret_file: PathBuf,
+}
+
+/// An identity provider of SAML 2, or a federation of them.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Saml {
+    /// Where its metadata is fetched. With `{0}`, each provider is looked up by its entity id when somebody needs it.
+    pub metadata_url: Option<String>,
+    /// The file with its metadata.
+    pub metadata_file: Option<PathBuf>,
+    /// PEM file with the certificates of which one must have signed the metadata.
+    pub signer_file: Option<PathBuf>,
+    /// Its entity id, where the metadata has several.
+    pub provider: Option<String>,
+    /// The discovery service at which people choose one of the providers.
+    pub discovery_url: Option<String>,
+    /// Providers of a federation count only with one of these entity categories or certifications.
+    #[serde(default)]
+    pub categories: Vec<String>,
+    /// Castor's entity id there; by default the address of its metadata.
+    pub entity_id: Option<String>,
+    /// PEM files, each with an RSA key of Castor and its certificate. The first signs, and all decrypt.
+    pub key_files: Vec<PathBuf>,
+    /// The format of the NameID that Castor asks for.
+    pub name_id_format: Option<String>,
+}
+
+/// A CAS server.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Cas {
+    /// Its address, without `/login`.
+    pub url: String,
+    /// The version of the protocol: 2 or 3.
+    #[serde(default = "cas_version")]
+    pub version: u8,
+}
+
+/// A proxy that has checked a Kerberos ticket or a certificate.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Header {
+    /// The addresses from which headers count. A proxy on a Unix socket needs none.
+    #[serde(deserialize_with = "as_value")]
+    pub proxies: Vec<Cidr>,
+    /// The file with the value of the header `Castor-Proxy-Secret`, which browsers do not know.
+    pub secret_file: PathBuf,
+}
+
+fn oidc_scope() -> String {
+    "openid profile email".to_owned()
+}
+
+fn cas_version() -> u8 {
+    3
+}
+
+/// Whether nobody on the way can read or change what goes to this address: it has TLS, or is on this machine.
+pub fn is_protected(url: &str) -> bool {
+    let Ok(uri) = url.parse::<http::Uri>() else {
+        return false;
+    };
+    let host = uri.host().unwrap_or_default();
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_local = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+    let has_user = uri.authority().is_some_and(|it| it.as_str().contains('@'));
+    match uri.scheme_str() {
+        _ if host.is_empty() || has_user || url.contains('#') => false,
+        Some("https") => true,
+        Some("http") => is_local,
+        _ => false,
+    }
+}
+
+fn address(key: &'static str, url: &str) -> Result<(), Mistake> {
+    let says = || format!("{url:?} is no address that begins with https://");
+    is_protected(url).then_some(()).ok_or_else(|| (key, says()))
+}
+
+fn ensure(holds: bool, key: &'static str, says: &str) -> Result<(), Mistake> {
+    holds.then_some(()).ok_or_else(|| (key, says.to_owned()))
+}
+
+impl Protocol<'_> {
+    /// The word for operators, which also begins its keys.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Oidc(_) => "oidc",
+            Self::GitHub(_) => "github",
+            Self::Saml(_) => "saml",
+            Self::Cas(_) => "cas",
+            Self::Header(_) => "header",
+        }
+    }
+
+    pub(super) fn check(self) -> Result<(), Mistake> {
+        match self {
+            Self::Oidc(oidc) => oidc.check(),
+            Self::GitHub(github) => {
+                let mut url = github.url.iter();
+                url.try_for_each(|url| address("github.url", url))?;
+                ensure(!github.client_id.is_empty(), "github.client_id", "is empty")
+            }
+            Self::Saml(saml) => saml.check(),
+            Self::Cas(cas) => {
+                address("cas.url", &cas.url)?;
+                let is_base = !cas.url.contains('?') && !cas.url.ends_with("/login");
+                ensure(is_base, "cas.url", "must end before /login")?;
+                let is_known = matches!(cas.version, 2 | 3);
+                ensure(is_known, "cas.version", "must be 2 or 3")
+            }
+            Self::Header(_) => Ok(()),
+        }
+    }
+}
+
+impl Oidc {
+    fn check(&self) -> Result<(), Mistake> {
+        address("oidc.issuer", &self.issuer)?;
+        let is_issuer = !self.issuer.contains('?') && !self.issuer.contains("/.well-known");
+        ensure(is_issuer, "oidc.issuer", "must end before /.well-known")?;
+        ensure(!self.client_id.is_empty(), "oidc.client_id", "is empty")?;
+        let has_openid = self.scope.split(' ').any(|one| one == "openid");
+        let says = "must contain openid, with blanks between its words";
+        ensure(has_openid, "oidc.scope", says)?;
+        let mut names = self.parameters.keys();
+        match names.find(|name| OWN_PARAMETERS.contains(&name.as_str())) {
+            Some(name) => Err(("oidc.parameters", format!("Castor sets {name} itself"))),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Saml {
+    /// Whether each provider is looked up when somebody needs it.
+    pub fn looks_up(&self) -> bool {
+        let url = self.metadata_url.as_ref();
+        url.is_some_and(|url| url.contains("{0}"))
+    }
+
+    fn check(&self) -> Result<(), Mistake> {
+        let has_one = self.metadata_url.is_some() != self.metadata_file.is_some();
+        let says = "give either this key or saml.metadata_file";
+        ensure(has_one, "saml.metadata_url", says)?;
+        if let Some(url) = &self.metadata_url {
+            let url = url.replace("{0}", "0");
+            // A signature protects it on the way.
+            let signed = self.signer_file.as_ref().and(url.strip_prefix("http://"));
+            let checked = signed.map_or_else(|| url.clone(), |rest| format!("https://{rest}"));
+            address("saml.metadata_url", &checked)?;
+        }
+        if let Some(url) = &self.discovery_url {
+            address("saml.discovery_url", url)?;
+            let says = "is for one provider, and saml.discovery_url for many: remove one of them";
+            ensure(self.provider.is_none(), "saml.provider", says)?;
+            let is_signed = self.signer_file.is_some() || self.metadata_file.is_some();
+            let says = "must name the certificate with which the federation signs its metadata";
+            ensure(is_signed, "saml.signer_file", says)?;
+        } else {
+            let is_named = self.provider.is_some() || !self.looks_up();
+            let says = "has {0}, so set saml.provider or saml.discovery_url";
+            ensure(is_named, "saml.metadata_url", says)?;
+        }
+        let says = "is empty: name a PEM file with a private key and its certificate";
+        ensure(!self.key_files.is_empty(), "saml.key_files", says)
+    }
+}
