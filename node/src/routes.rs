@@ -71,6 +71,7 @@ pub fn router(sso: &Arc<Sso>, metrics: RequestMetrics, others: Router, probes: R
         .route(&at("/"), get(home))
         .fallback(not_found)
         .with_state(Arc::clone(sso))
+        .merge(login::upstream::router(sso))
         .merge(others)
         .layer(from_fn_with_state(Arc::clone(sso), identify))
         .merge(probes)

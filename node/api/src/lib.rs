@@ -23,6 +23,7 @@ pub mod settings;
 pub mod status;
 pub mod throttles;
 pub mod tokens;
+pub mod upstream;
 
 use serde::{Deserialize, Deserializer, Serialize};
 

@@ -102,6 +102,19 @@ impl Chain {
         }
     }
 
+    /// Whether an account has this name in any spelling, even one that cannot sign in; `None` if a source cannot tell.
+    pub async fn has_name(&self, username: &str) -> Option<bool> {
+        for handler in self.handlers.load().iter() {
+            if !handler.finds_names() {
+                return None;
+            }
+            if handler.has_name(username).await? {
+                return Some(true);
+            }
+        }
+        Some(false)
+    }
+
     /// Whether a source finds people only by their password.
     fn is_blind(&self) -> bool {
         self.handlers.iter().any(|handler| !handler.finds_names())

@@ -219,6 +219,11 @@ pub trait Authenticator: Send + Sync {
         Box::pin(async { Some(false) })
     }
 
+    /// The same for any spelling of the name, and for people whom a filter leaves out.
+    fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+        self.knows(username)
+    }
+
     /// Whether the user with this name went from here with so many others that the source may be incomplete.
     fn misses(&self, _username: &str) -> bool {
         false

@@ -6,6 +6,7 @@
 //! - [`client_authentication`], [`token`]: what the application itself sends, and gets
 //! - [`device`]: codes for devices on which nobody can sign in
 //! - [`discovery`]: how a provider describes itself
+//! - [`relying_party`]: what a client reads of that, and when a token counts for it
 //!
 //! Nothing here opens a connection, reads a clock or stores anything: times, random texts and expected values are
 //! arguments. So the caller must see to it that a code or an assertion is accepted once. No input from outside panics, and
@@ -20,6 +21,7 @@ pub mod jwk;
 pub mod jws;
 mod parameters;
 pub mod redirect_uri;
+pub mod relying_party;
 mod secret;
 pub mod subject;
 pub mod token;

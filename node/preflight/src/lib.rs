@@ -31,6 +31,7 @@ use castor_ops::audit::AuditError;
 use castor_ops::outbound::Trust;
 use castor_ops::server::tls;
 use castor_services::file::ServiceFolder;
+use castor_upstream::Provider;
 use castor_web::Web;
 use problem::{Problem, may_pass};
 
@@ -55,6 +56,8 @@ pub struct Checked {
     pub directories: Vec<Arc<LdapAuthenticator>>,
     /// The sources of attributes.
     pub sources: Vec<Arc<Source>>,
+    /// The other providers at which people sign in.
+    pub upstreams: Vec<Arc<Provider>>,
     /// The service definitions.
     pub services: Arc<ServiceFolder>,
     /// Templates and assets.
@@ -105,25 +108,21 @@ pub fn check(loaded: Loaded, clock: &Clock, rng: &Rng) -> Result<Checked, Vec<Pr
         .map_err(|says| note(Problem::about(says, [file])))
         .ok();
     let directories = directories(config);
-    let directories = directories
-        .map_err(|says| note(Problem::about(says, files_of_accounts(config))))
-        .ok();
+    let directories =
+        directories.map_err(|says| note(Problem::about(says, files_of_accounts(config))));
+    let upstreams = upstreams(config).map_err(&mut note).ok();
     let services = definitions(config).map_err(&mut note).ok();
     let web = pages(config).map_err(&mut note).ok();
     let audit = audit_file(config).map_err(&mut note).ok();
     let sockets = sockets::check(config).map_err(&mut note).ok();
-    let authorities = config.outbound.ca_file.as_deref();
-    let trust = Trust::load(authorities);
-    let trust = trust
-        .map_err(|error| note(Problem::about(error, authorities)))
-        .ok();
+    let trust = trust(config).map_err(&mut note).ok();
     match (
         node,
         tls,
         identity,
         keys,
         admin_group.ok(),
-        users.zip(directories),
+        users.zip(directories.ok()).zip(upstreams),
         services,
         web,
         audit.and(sockets),
@@ -135,7 +134,7 @@ pub fn check(loaded: Loaded, clock: &Clock, rng: &Rng) -> Result<Checked, Vec<Pr
             Some(identity),
             Some(keys),
             Some(admin_group),
-            Some((users, (directories, sources))),
+            Some(((users, (directories, sources)), upstreams)),
             Some(services),
             Some(web),
             Some(()),
@@ -149,6 +148,7 @@ pub fn check(loaded: Loaded, clock: &Clock, rng: &Rng) -> Result<Checked, Vec<Pr
             users,
             directories,
             sources,
+            upstreams,
             services: Arc::new(services),
             web: Arc::new(web),
             trust,
@@ -187,6 +187,18 @@ fn definitions(config: &Config) -> Result<ServiceFolder, Problem> {
         let says = format!("services.folder: {}", one_line(&error.to_string()));
         Problem::about(says, [folder.as_path()])
     })
+}
+
+fn upstreams(config: &Config) -> Result<Vec<Arc<Provider>>, Problem> {
+    castor_upstream::open(&config.authn).map_err(|says| {
+        let files = castor_upstream::files(&config.authn);
+        Problem::about(says, files.iter().map(PathBuf::as_path))
+    })
+}
+
+fn trust(config: &Config) -> Result<Trust, Problem> {
+    let authorities = config.outbound.ca_file.as_deref();
+    Trust::load(authorities).map_err(|error| Problem::about(error, authorities))
 }
 
 fn pages(config: &Config) -> Result<Web, Problem> {
@@ -242,7 +254,14 @@ pub fn warnings(loaded: &Loaded) -> Vec<String> {
             .flatten()
             .map(|path| ("authn.attributes", path))
     });
+    let upstreams = config
+        .authn
+        .upstream
+        .0
+        .iter()
+        .flat_map(|one| one.secret_files());
     let mut found: Vec<String> = keys
+        .chain(upstreams.map(|path| ("authn.upstream", path)))
         .chain(secrets)
         .chain(directories)
         .chain(sources)

@@ -7,6 +7,15 @@ pub const SUBJECT_ID: &str = "subject-id";
 /// The identifier that differs from application to application.
 pub const PAIRWISE_ID: &str = "pairwise-id";
 
+/// Attributes whose values end in a scope.
+const SCOPED: [&str; 5] = [
+    SUBJECT_ID,
+    PAIRWISE_ID,
+    "eduPersonPrincipalName",
+    "eduPersonScopedAffiliation",
+    "eduPersonUniqueId",
+];
+
 /// The attributes that `saml.oid_names` renames. The list must not grow: applications read the others under their usual names.
 #[rustfmt::skip]
 const WELL_KNOWN: &[(&str, &str)] = &[
@@ -109,6 +118,11 @@ pub fn plain(name: &str) -> &str {
 /// Whether two names mean one attribute.
 pub fn is_same(one: &str, other: &str) -> bool {
     plain(one).eq_ignore_ascii_case(plain(other))
+}
+
+/// Whether the values of an attribute end in a scope.
+pub fn is_scoped(name: &str) -> bool {
+    SCOPED.iter().any(|one| is_same(one, name))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use castor_proto::ticket::{Principal, SessionOwner};
 use serde::{Deserialize, Serialize};
 
-use super::attributes::{self, Attributes};
+use super::attributes;
 
 /// The attribute of a session that began at another provider: its name, then [`Note`] as JSON.
 pub const MARK: &str = "castorUpstream";
@@ -99,12 +99,6 @@ pub fn facts(all: &[(String, Vec<String>)]) -> impl Iterator<Item = &(String, Ve
     let is_upstream = attributes::get(all, MARK).is_some();
     let all = all.iter();
     all.filter(move |(name, _)| is_upstream && FACTS.contains(&name.as_str()))
-}
-
-/// The attributes that operators and applications may see.
-pub fn visible(all: &[(String, Vec<String>)]) -> Attributes {
-    let visible = all.iter().filter(|(name, _)| !is_mark(name));
-    visible.cloned().collect()
 }
 
 /// Somebody as the lists of operators see them; `None` if only another provider vouches for them, which gives no rights.

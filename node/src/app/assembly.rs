@@ -9,6 +9,7 @@ use super::parts::{Base, Shared};
 use super::routers::Routers;
 use super::saml::Sources;
 use super::{AppError, absent, directories, documents, leavers, reloads};
+use castor_config::clock;
 use castor_ops::reload::Reloader;
 use castor_preflight::Checked;
 
@@ -72,7 +73,15 @@ impl Assembly {
                 saml.clone(),
             ))
         });
-        let others = [absent, leavers, doctor, kept, follows];
+        let tickets = shared.tickets.clone();
+        let now = move || clock::timestamp(tickets.date_now());
+        let upstreams = tokio::spawn(
+            shared
+                .upstreams
+                .clone()
+                .follow(shared.outbound.clone(), now),
+        );
+        let others = [absent, leavers, doctor, kept, follows, upstreams];
         documents.chain(others).collect()
     }
 }

@@ -26,6 +26,7 @@ use castor_preflight::Checked;
 use castor_sso::oidc::Oidc;
 use castor_sso::saml::Saml;
 use castor_sso::slo::{self, Slo, SloMetrics};
+use castor_upstream::Upstreams;
 
 /// The parts that several modules share.
 #[derive(Debug)]
@@ -40,6 +41,8 @@ pub struct Shared {
     pub tls: Option<TlsAcceptor>,
     /// The handlers and sources of attributes in force.
     pub people: People,
+    /// Other providers at which people sign in.
+    pub upstreams: Upstreams,
     /// Tickets.
     pub tickets: Tickets,
     /// The keys of the cluster.
@@ -156,6 +159,8 @@ impl Shared {
             keys: keys.map_err(AppError::metrics)?,
             snapshots: Snapshots::new(&live.load(), handle.clone(), rng.clone()),
             people: People::new(checked, registry),
+            upstreams: Upstreams::new(checked.upstreams.clone(), registry)
+                .map_err(AppError::metrics)?,
             doctor: doctor(&live, questions.as_ref(), checked, (&handle, &metrics)),
             live,
             handle,

@@ -30,6 +30,7 @@ pub(super) fn reloader(checked: &Checked, shared: &Shared) -> Reloader {
     http_certificate(&mut reloader, shared);
     cluster_certificate(&mut reloader, checked.node.clone(), shared);
     outbound_trust(&mut reloader, shared);
+    upstreams(&mut reloader, shared);
 
     for (name, says) in checked.left_out() {
         reloader.note(name, says);
@@ -181,6 +182,13 @@ fn outbound_trust(reloader: &mut Reloader, shared: &Shared) {
         outbound.set_trust(trust.map_err(|error| error.to_string())?);
         Ok(())
     });
+}
+
+fn upstreams(reloader: &mut Reloader, shared: &Shared) {
+    let (upstreams, live) = (shared.upstreams.clone(), shared.live.clone());
+    reloader.add("upstream", [], move || upstreams.reload(&live.load().authn));
+    let live = shared.live.clone();
+    reloader.watch_also(move || castor_upstream::files(&live.load().authn));
 }
 
 pub(super) fn fingerprint(files: &[PathBuf]) -> blake3::Hash {

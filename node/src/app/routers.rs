@@ -79,6 +79,7 @@ impl Routers {
             web: Arc::clone(&checked.web),
             services: checked.services.registry(),
             authn,
+            upstreams: shared.upstreams.clone(),
             throttle: throttle.clone(),
             tickets: tickets.clone(),
             audit: audit.clone(),

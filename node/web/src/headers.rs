@@ -14,6 +14,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 pub struct Needs {
     /// The service URL to which the form finally leads.
     pub leads_to: Option<String>,
+    /// The form may lead to any application, whatever its scheme.
+    pub leads_anywhere: bool,
     /// URL of a picture on another host, or one that has the picture in it.
     pub picture: Option<String>,
     /// URLs on other hosts that the page loads as pictures: the front-channel logout requests.
@@ -102,6 +104,9 @@ fn policy(needs: &Needs) -> String {
     }
     if needs.script {
         policy.push_str("; script-src 'self'");
+    }
+    if needs.leads_anywhere {
+        return policy;
     }
     policy.push_str("; form-action 'self'");
     if let Some(url) = &needs.leads_to {

@@ -2,6 +2,14 @@
 
 /// Signing in.
 pub const LOGIN: &str = "/login";
+/// Where the provider with this name sends people back to.
+pub const LOGIN_AT: &str = "/login/{name}";
+/// Links that begin a sign-in at another provider.
+pub const CLIENT_REDIRECT: &str = "/clientredirect";
+/// Castor's metadata for a SAML provider, and for the first one.
+pub const SP_METADATA: [&str; 2] = ["/sp/{name}/metadata", "/sp/metadata"];
+/// The metadata of these providers.
+pub const SP_PROVIDER_METADATA: [&str; 2] = ["/sp/{name}/idp/metadata", "/sp/idp/metadata"];
 /// Signing out.
 pub const LOGOUT: &str = "/logout";
 /// CAS 1 validation.

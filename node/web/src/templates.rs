@@ -15,7 +15,7 @@ const TEMPLATES_MAX: usize = 64;
 /// Most instructions of one page; the built-in pages need a few hundred.
 const FUEL: u64 = 100_000;
 
-const BUILT_IN: [(&str, &str); 18] = [
+const BUILT_IN: [(&str, &str); 23] = [
     ("base.html", include_str!("../templates/base.html")),
     ("facts.html", include_str!("../templates/facts.html")),
     ("login.html", include_str!("../templates/login.html")),
@@ -53,6 +53,17 @@ const BUILT_IN: [(&str, &str); 18] = [
     (
         "application_error.html",
         include_str!("../templates/application_error.html"),
+    ),
+    (
+        "login_head.html",
+        include_str!("../templates/login_head.html"),
+    ),
+    ("choice.html", include_str!("../templates/choice.html")),
+    ("ways.html", include_str!("../templates/ways.html")),
+    ("upstream.html", include_str!("../templates/upstream.html")),
+    (
+        "still_signed_in.html",
+        include_str!("../templates/still_signed_in.html"),
     ),
     ("post.html", include_str!("../templates/post.html")),
 ];

@@ -387,6 +387,11 @@ impl Authenticator for FileAuthenticator {
         })
     }
 
+    fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+        let is_there = self.users.load().meant(username, true).is_some() || self.misses(username);
+        Box::pin(async move { Some(is_there || self.knows(username).await?) })
+    }
+
     fn visit_names(&self, visit: &mut dyn FnMut(&str)) {
         self.users.load().names().for_each(visit);
     }

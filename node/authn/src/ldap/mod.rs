@@ -479,6 +479,13 @@ impl Authenticator for LdapAuthenticator {
         })
     }
 
+    fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async move {
+            let named = self.directory.with(&self.user_name, Some(username)).await;
+            Some(!named.ok()?.is_empty() || self.knows(username).await?)
+        })
+    }
+
     fn trace<'a>(&'a self, username: &'a str, id: &'a str) -> BoxFuture<'a, Option<Trace>> {
         Box::pin(async move {
             let traced = async {

@@ -129,7 +129,7 @@ impl Tickets {
             Said::Yes(_) => format!("yes {who}"),
             Said::No => format!("no {who}"),
         };
-        if self.take_as(right, &who).await?.is_none() {
+        if self.use_state_as(right, &who).await?.is_none() {
             return Ok(false);
         }
         let (id, key) = self

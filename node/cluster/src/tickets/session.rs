@@ -149,6 +149,15 @@ impl Tickets {
         }
     }
 
+    /// The sessions of browsers that another provider knows by one of these names, as far as this node has them.
+    pub fn sessions_with_aliases(&self, aliases: &[String]) -> Vec<TicketId> {
+        let store = self.handle.store();
+        let keys = aliases.iter().flat_map(|it| store.sessions_with_alias(it));
+        let bodies = keys.filter_map(|key| Some(store.find(&key)?.body));
+        let of_browsers = bodies.filter(|body| Offline::of(&body.fields).is_none());
+        of_browsers.map(|body| body.id).collect()
+    }
+
     /// Whether a session began too long before `now` for its second factors to count. It begins when a factor is shown, also if
     /// it goes on with an earlier one.
     pub(super) fn has_old_factors(&self, began: WallMs, now: WallMs) -> bool {

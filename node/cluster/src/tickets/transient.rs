@@ -47,15 +47,14 @@ impl Tickets {
     /// # Errors
     /// [`TicketError::NotNow`]: another node may be able to answer.
     pub async fn use_state(&self, id: &TicketId) -> Result<Option<Tst>, TicketError> {
-        self.take_as(id, "").await
+        self.use_state_as(id, "").await
     }
 
     /// The same where several people may try. `who` tells their requests apart.
-    pub(super) async fn take_as(
-        &self,
-        id: &TicketId,
-        who: &str,
-    ) -> Result<Option<Tst>, TicketError> {
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn use_state_as(&self, id: &TicketId, who: &str) -> Result<Option<Tst>, TicketError> {
         if id.kind() != Some(TicketKind::Tst) {
             return Ok(None);
         }

@@ -1,3 +1,5 @@
+//! The rules that keep a provider from naming other people.
+
 use super::*;
 
 const OIDC: &str =

@@ -46,7 +46,8 @@ pub(crate) enum Changes {
 impl Role {
     /// The role of a person, if they have one. It is looked up for every request, so that a change counts at once.
     pub(super) fn of(person: &Principal, config: &config::Console) -> Option<Self> {
-        let is_among = |operators: &[Operator]| operators.iter().any(|one| one.is(person));
+        let person = castor_services::upstream::for_rights(person)?;
+        let is_among = |operators: &[Operator]| operators.iter().any(|one| one.is(&person));
         if is_among(&config.admins) {
             return Some(Self {
                 sees_all: true,

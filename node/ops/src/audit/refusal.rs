@@ -102,6 +102,20 @@ reasons! {
     OtherContext = "other_way_of_signing_in":
         "The SAML application demands a second factor, and its definition lets this person off. Change its \
          multifactorPolicy, or the application.",
+    UpstreamSilent = "provider_silent":
+        "The other provider did not answer. Let the person try again later, or sign in in another way. `castor doctor` says \
+         whether the nodes reach it.",
+    UpstreamInvalid = "provider_answer_invalid":
+        "A message of the other provider does not count; the record says why. An administrator can try the provider with \
+         `castor accounts test --upstream NAME`.",
+    UpstreamRefused = "provider_refused":
+        "The other provider has not signed the person in, or they have cancelled there. Its operators know why.",
+    UpstreamLost = "provider_answer_lost":
+        "The answer of the other provider belonged to no sign-in of this browser, twice. Let the person allow cookies, and open \
+         Castor at the address in http.public_url.",
+    UpstreamRules = "provider_rules":
+        "The rules in authn.upstream give this person no name; the record says which one. See what the provider sends with \
+         `castor accounts test --upstream NAME`.",
     MalformedCredentials = "malformed_credentials":
         "The user name or the password is too long or has impossible characters. Let the person type both again.",
     Throttled = "throttled":

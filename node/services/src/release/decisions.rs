@@ -4,19 +4,10 @@ use castor_api::decisions::{Decision, Rule};
 
 use super::provider::Provider;
 use crate::attributes::Attributes;
-use crate::official::{PAIRWISE_ID, SUBJECT_ID, is_same, plain};
+use crate::official::{is_same, is_scoped, plain};
 
 /// Most attributes that are said to be held back: metadata can request a thousand.
 const HELD_BACK_MAX: usize = 40;
-
-/// Attributes whose values end in a scope.
-const SCOPED: [&str; 5] = [
-    SUBJECT_ID,
-    PAIRWISE_ID,
-    "eduPersonPrincipalName",
-    "eduPersonScopedAffiliation",
-    "eduPersonUniqueId",
-];
 
 /// The reason for each released attribute, then for each that a policy or the application wanted in vain. `lacks` says why
 /// attributes could not be computed.
@@ -71,7 +62,7 @@ pub(super) fn sum_up(
 /// letter by letter.
 pub(super) fn foreign_scopes(released: &Attributes, scopes: &[String]) -> Vec<Decision> {
     let foreign = |(name, values): &(String, Vec<String>)| {
-        let is_scoped = SCOPED.iter().any(|one| is_same(one, name));
+        let is_scoped = is_scoped(name);
         if !is_scoped && !is_same(name, "schacHomeOrganization") {
             return None;
         }

@@ -13,6 +13,7 @@ use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{Grant, Holder, Session};
 use castor_services::factors::{marks, without_marks};
 use castor_services::oidc::Grant as GrantType;
+use castor_services::{attributes, upstream};
 
 impl RequestContext<'_> {
     /// The session on which the tokens for a code hang: that of the browser, or one of the application's own.
@@ -34,18 +35,39 @@ impl RequestContext<'_> {
         own.await.map_err(|_| Error::TemporarilyUnavailable)
     }
 
-    /// The session of a grant. If no browser has it, the person is as the sources know them now.
+    /// The session of a grant. If no browser has it, the person is as the sources know them now. No source knows
+    /// somebody without an account.
     pub(super) async fn holder_now(&self, grant: Grant) -> Holder {
         let mut session = match self.sso.tickets.holder(grant).await {
-            Holder::Live(session) if session.offline.is_some() => session,
+            Holder::Live(session)
+                if session.offline.is_some() && session.tgt.handler != upstream::HANDLER =>
+            {
+                session
+            }
             other => return other,
         };
         let person = &mut session.tgt.principal;
         match self.sso.authn.look_again(&person.id).await {
             Ok(Some(now)) => {
-                let shown: Vec<_> = marks(&person.attributes).cloned().collect();
-                person.attributes = without_marks(now.attributes);
-                person.attributes.extend(shown);
+                let provider =
+                    upstream::provider(person).and_then(|it| self.sso.upstreams.find(it));
+                let before =
+                    std::mem::replace(&mut person.attributes, without_marks(now.attributes));
+                let is_of_provider = |name: &String| {
+                    let mut names = provider
+                        .iter()
+                        .flat_map(|it| it.settings.attributes.values());
+                    upstream::is_mark(name) || names.any(|own| own == name)
+                };
+                let of_provider = before.iter().filter(|(name, _)| is_of_provider(name));
+                for (name, values) in marks(&before)
+                    .chain(upstream::facts(&before))
+                    .chain(of_provider)
+                {
+                    if attributes::get(&person.attributes, name).is_none() {
+                        person.attributes.push((name.clone(), values.clone()));
+                    }
+                }
                 Holder::Live(session)
             }
             Ok(None) => Holder::Live(session),

@@ -13,12 +13,13 @@ use axum::response::Response;
 use castor_proto::ticket::{TicketId, Tst};
 use serde::{Deserialize, Serialize};
 
+use super::login::upstream::errand_stop;
 use super::logout::Outcome;
 use super::request::{RequestContext, set_cookie};
 use crate::slo::FrontNotice;
 use castor_cluster::tickets::TicketError;
 use castor_web::cookies;
-use castor_web::pages::ErrorKind;
+use castor_web::pages::{ErrorKind, StillSignedIn};
 use castor_web::paths::SAML_REDIRECT_SLO;
 
 /// How long an application may keep the browser.
@@ -61,11 +62,21 @@ struct Round {
     confirmed: bool,
     /// Names of the applications where the browser has been.
     visited: Vec<String>,
+    /// The provider at which the person is still signed in.
+    #[serde(default)]
+    upstream: Option<StillSignedIn>,
 }
 
 impl RequestContext<'_> {
     /// Answers a logout: the browser tells applications, and ends at `last` or on a page of Castor.
-    pub(crate) async fn leave(&self, mut outcome: Outcome, last: Option<Last>) -> Response {
+    pub(crate) async fn leave(&self, outcome: Outcome, last: Option<Last>) -> Response {
+        let noted = self.note_signed_out().filter(|_| outcome.had_session());
+        let mut response = self.begin_round(outcome, last).await;
+        set_cookie(&mut response, noted);
+        response
+    }
+
+    async fn begin_round(&self, mut outcome: Outcome, last: Option<Last>) -> Response {
         // Programs, and browsers that go elsewhere, read no page, and so need not wait for its text.
         let accepted = self.headers.get(http::header::ACCEPT);
         let is_read = accepted.is_some_and(|kinds| kinds.as_bytes().starts_with(b"text/html"));
@@ -75,6 +86,7 @@ impl RequestContext<'_> {
             last,
             partial: outcome.partial,
             untold: outcome.untold,
+            upstream: outcome.upstream.clone(),
             ..Round::default()
         };
         for notice in std::mem::take(&mut outcome.front) {
@@ -111,6 +123,15 @@ impl RequestContext<'_> {
     /// Goes on when an application has sent the browser back. `is_told` is false if it says that it did not sign the person
     /// out.
     pub(crate) async fn next_stop(&self, is_told: bool) -> Response {
+        self.go_on(is_told, None).await
+    }
+
+    /// The same after the person's provider. `still` says that it did not sign them out.
+    pub(super) async fn next_stop_after(&self, still: Option<StillSignedIn>) -> Response {
+        self.go_on(still.is_none(), still).await
+    }
+
+    async fn go_on(&self, is_told: bool, still: Option<StillSignedIn>) -> Response {
         let mut ids = cookies::values(self.headers, cookies::ROUND);
         let id = ids.next().and_then(|id| TicketId::parse(id).ok());
         let state = match id {
@@ -128,6 +149,7 @@ impl RequestContext<'_> {
                     round.visited.pop();
                     round.untold = true;
                 }
+                round.upstream = still.or(round.upstream);
                 self.go_round(round).await
             }
             None => self.signed_out(Outcome::default(), None),
@@ -164,6 +186,7 @@ impl RequestContext<'_> {
             None => {
                 let mut outcome = Outcome::ended(round.partial, round.visited);
                 outcome.confirmed = round.confirmed && !round.untold;
+                outcome.upstream = round.upstream;
                 self.signed_out(outcome, None)
             }
         };
@@ -175,7 +198,8 @@ impl RequestContext<'_> {
 
     fn stop(&self, errand: &str, is_partial: bool) -> Option<Stop> {
         let mut protocols = self.sso.protocols.iter();
-        protocols.find_map(|protocol| protocol.stop(self, errand, is_partial))
+        let of_application = protocols.find_map(|it| it.stop(self, errand, is_partial));
+        of_application.or_else(|| errand_stop(errand))
     }
 
     fn go_to(&self, stop: Stop) -> Response {

@@ -17,7 +17,7 @@ use castor_cluster::tickets::{Found, TicketError};
 use castor_ops::audit::Action;
 use castor_web::cookies::{self, Presented};
 use castor_web::headers::Needs;
-use castor_web::pages::{ErrorKind, Page, SignedOutPage, ToldByBrowser};
+use castor_web::pages::{ErrorKind, Page, SignedOutPage, StillSignedIn, ToldByBrowser};
 use castor_web::paths::LOGOUT;
 use castor_web::proof;
 
@@ -41,6 +41,8 @@ pub(crate) struct Outcome {
     pub(crate) front: Vec<FrontNotice>,
     /// Names of applications where the browser has been to sign out.
     pub(crate) visited: Vec<String>,
+    /// The provider at which the person is still signed in.
+    pub(crate) upstream: Option<StillSignedIn>,
 }
 
 impl Outcome {
@@ -64,6 +66,8 @@ impl Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Way {
     Browser,
+    /// A browser that comes from the person's provider, where it has signed out.
+    FromProvider,
     Program,
 }
 
@@ -112,28 +116,31 @@ impl RequestContext<'_> {
         }
         let partial = ended.existed && ended.missing > 0;
         let end = SessionEnd {
-            principal,
+            principal: principal.clone(),
             visited: ended.visited,
             partial: ended.missing > 0,
             asked_by,
             ..self.session_end(id, Reason::Logout)
         };
         let left = match way {
-            Way::Browser => self.sso.slo.tell_with_browser(end).await,
+            Way::Browser | Way::FromProvider => self.sso.slo.tell_with_browser(end).await,
             Way::Program => {
                 self.sso.slo.tell(end);
                 ForBrowser::default()
             }
         };
-        Ok(Outcome {
+        let mut outcome = Outcome {
             had_session: ended.existed,
             partial,
             untold: left.untold,
             receipt: left.receipt,
-            confirmed: false,
             front: left.front,
-            visited: Vec::new(),
-        })
+            ..Outcome::default()
+        };
+        if let Some(person) = principal.filter(|_| way == Way::Browser) {
+            Box::pin(self.leave_provider(&person, &mut outcome)).await;
+        }
+        Ok(outcome)
     }
 
     /// The end of a session by this request, without its applications.
@@ -239,6 +246,7 @@ impl RequestContext<'_> {
             applications: told.collect(),
             visited: outcome.visited,
             continue_url,
+            upstream: outcome.upstream,
         }));
         self.page(StatusCode::OK, &page, &needs)
     }

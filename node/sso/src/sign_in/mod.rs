@@ -13,6 +13,7 @@
 //! | `refused_factor` | says why a second factor was refused |
 //! | `factor_mail` | tells people by mail what a request has done to their second factors |
 //! | `front_logout` | takes the browser to the applications that only it can tell |
+//! | `institution` | what SAML metadata says about the institution |
 //! | [`assets`] | style sheets and pictures of the pages |
 
 pub mod assets;
@@ -20,6 +21,7 @@ pub(crate) mod credentials;
 mod factor_mail;
 pub(crate) mod factor_policy;
 pub(crate) mod front_logout;
+pub(crate) mod institution;
 pub mod login;
 pub(crate) mod logout;
 pub(crate) mod refused_factor;
@@ -47,6 +49,7 @@ use castor_config::clock::Rng;
 use castor_ops::audit::Audit;
 use castor_ops::outbound::Outbound;
 use castor_services::Registry;
+use castor_upstream::Upstreams;
 use castor_web::Web;
 use castor_web::cookies::CookieJar;
 use castor_web::pin::Pins;
@@ -78,6 +81,8 @@ pub struct Sso {
     pub services: Arc<Registry>,
     /// Checks credentials.
     pub authn: Chain,
+    /// Other providers at which people sign in.
+    pub upstreams: Upstreams,
     /// Slows down clients that guess passwords.
     pub throttle: Throttle,
     /// Tickets.
@@ -111,6 +116,8 @@ pub struct Parts {
     pub services: Arc<Registry>,
     /// Checks credentials.
     pub authn: Chain,
+    /// Other providers at which people sign in.
+    pub upstreams: Upstreams,
     /// Slows down clients that guess passwords.
     pub throttle: Throttle,
     /// Tickets.
@@ -136,6 +143,7 @@ impl Sso {
             web: parts.web,
             services: parts.services,
             authn: parts.authn,
+            upstreams: parts.upstreams,
             throttle: parts.throttle,
             tickets: parts.tickets,
             audit: parts.audit,
@@ -163,6 +171,7 @@ impl Sso {
             OFFLINE_ACCESS,
             consents::KNOWN_AS,
             consents::TELLS,
+            login::upstream::KNOWN_AS,
         ];
         let known: Vec<&str> = of_factors.chain(own).collect();
         self.tickets.reads(&known);

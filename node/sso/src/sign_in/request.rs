@@ -31,7 +31,7 @@ use castor_web::messages;
 use castor_web::origin::{self, Origin};
 use castor_web::pages::{ErrorKind, Page};
 use castor_web::paths::{
-    ASSETS, LOGIN, OIDC_AUTHORIZE, OIDC_DEVICE, OIDC_DEVICE_AUTHORIZATION, OIDC_TOKEN,
+    ASSETS, LOGIN, LOGIN_AT, OIDC_AUTHORIZE, OIDC_DEVICE, OIDC_DEVICE_AUTHORIZATION, OIDC_TOKEN,
     OIDC_USERINFO, P3_PROXY_VALIDATE, P3_SERVICE_VALIDATE, PROXY, PROXY_VALIDATE, REST_TICKETS,
     SAML_ECP, SAML_POST_SLO, SAML_POST_SSO, SAML_SIMPLE_SIGN_SSO, SAML_VALIDATE, SERVICE_VALIDATE,
     VALIDATE,
@@ -227,6 +227,7 @@ fn answers_unready(sso: &Sso, method: &Method, endpoint: &str) -> bool {
 fn is_form(sso: &Sso, method: &Method, endpoint: &str) -> bool {
     let forms = [
         LOGIN,
+        LOGIN_AT,
         SAML_POST_SSO,
         SAML_SIMPLE_SIGN_SSO,
         SAML_ECP,

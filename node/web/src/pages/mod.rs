@@ -10,6 +10,7 @@ mod factor;
 mod password;
 mod rehearsal;
 mod signed_out;
+mod upstream;
 
 use http::StatusCode;
 use minijinja::context;
@@ -30,6 +31,7 @@ pub use factor::{
 pub use password::{ExpiringPage, NewPasswordPage, NotTaken, PasswordEnd};
 pub(super) use rehearsal::rehearse;
 pub use signed_out::{SignedOutPage, ToldByBrowser};
+pub use upstream::{StillSignedIn, UpstreamPage, WayIn};
 
 /// Why the login form is shown again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -175,6 +177,10 @@ pub struct LoginPage {
     pub warn: bool,
     /// Whether the box `warn` is ticked at first.
     pub warn_checked: bool,
+    /// Links to other providers.
+    pub ways: Vec<WayIn>,
+    /// Whether there are only these.
+    pub without_password: bool,
 }
 
 /// Asks before going on to an application.
@@ -287,6 +293,8 @@ pub enum Page {
     },
     /// Says why an application has not let somebody in.
     ApplicationError(Box<ApplicationErrorPage>),
+    /// Says why a sign-in at another provider has failed.
+    Upstream(Box<UpstreamPage>),
     /// An error page.
     Error {
         /// Its kind.
@@ -311,10 +319,8 @@ impl Look {
             None => format!("{}/{path}", self.prefix),
         };
         let (name, own) = match page {
-            Page::Login(login) => {
-                let forgotten = self.forgotten.as_deref();
-                ("login.html", login_context(login, forgotten, texts))
-            }
+            Page::Login(login) => login_context(login, self.forgotten.as_deref(), texts),
+            Page::Upstream(page) => ("upstream.html", page.context(texts)),
             Page::Warn(warn) => ("warn.html", warn_context(warn, &own_url("login"), texts)),
             Page::Consent(page) => ("consent.html", page.context(texts)),
             Page::AttributeNotice(page) => ("attribute_notice.html", page.context(texts)),
@@ -341,7 +347,7 @@ impl Look {
                     context! { username, account_url, logout_url },
                 )
             }
-            Page::SignedOut(page) => ("signed_out.html", page.context(&own_url("login"))),
+            Page::SignedOut(page) => ("signed_out.html", page.context(&own_url("login"), texts)),
             Page::SignOut { action } => ("sign_out.html", context! { action }),
             Page::Post {
                 action,
@@ -400,9 +406,16 @@ fn error_context(
     }
 }
 
-fn login_context(login: &LoginPage, forgotten: Option<&str>, texts: &Texts) -> Value {
+fn login_context(
+    login: &LoginPage,
+    forgotten: Option<&str>,
+    texts: &Texts,
+) -> (&'static str, Value) {
     let name = login.service.as_ref().map_or("", |s| s.name.as_str());
-    context! {
+    let context = context! {
+        ways => upstream::ways(&login.ways, texts),
+        ways_first => login.failure.is_none() && login.ways.first().is_some_and(|way| way.is_last),
+        without_password => login.without_password,
         action => login.action.as_str(),
         service => Value::from(Serde(login.service.as_ref())),
         continue_text => emphasised(texts, "login_continue", name),
@@ -417,6 +430,10 @@ fn login_context(login: &LoginPage, forgotten: Option<&str>, texts: &Texts) -> V
         warn => login.warn,
         warn_checked => login.warn_checked,
         flow_fields => Value::from_safe_string(flow_fields(&login.execution, "submit")),
+    };
+    match login.without_password {
+        true => ("choice.html", context),
+        false => ("login.html", context),
     }
 }
 

@@ -127,6 +127,7 @@ pub(super) fn plain_pages() -> Vec<Page> {
         },
     ];
     pages.extend(device::samples().map(|page| Page::Device(Box::new(page))));
+    pages.extend(super::upstream::samples());
     let samples = application_error::samples();
     pages.extend(samples.map(|page| Page::ApplicationError(Box::new(page))));
     pages.extend(ErrorKind::ALL.map(|kind| Page::Error {

@@ -4,9 +4,10 @@ use minijinja::context;
 use minijinja::value::{Serde, Value};
 use serde::Serialize;
 
-use super::Page;
+use super::{Page, StillSignedIn};
 #[cfg(test)]
 use crate::language::LanguageWishes;
+use crate::messages::Texts;
 use crate::{Look, WebError};
 
 /// The page after signing out.
@@ -24,6 +25,8 @@ pub struct SignedOutPage {
     pub visited: Vec<String>,
     /// Where the browser goes next.
     pub continue_url: Option<String>,
+    /// The provider at which the person is still signed in.
+    pub upstream: Option<StillSignedIn>,
 }
 
 /// An application that gets a front-channel logout request.
@@ -38,8 +41,9 @@ pub struct ToldByBrowser {
 }
 
 impl SignedOutPage {
-    pub(super) fn context(&self, login_url: &str) -> Value {
+    pub(super) fn context(&self, login_url: &str, texts: &Texts) -> Value {
         context! {
+            upstream => self.upstream.as_ref().map(|still| still.context(texts)),
             had_session => self.had_session,
             partial => self.partial,
             confirmed => self.confirmed,
@@ -72,6 +76,7 @@ pub(super) fn rehearse(render: impl Fn(&Page) -> Result<String, WebError>) -> Re
         }],
         visited: vec!["App".into()],
         continue_url: Some("https://www.example.edu/".into()),
+        upstream: None,
     })))?;
     if !full.contains(&format!("src=\"{url}\"")) {
         return Err(WebError(

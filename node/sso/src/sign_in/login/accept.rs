@@ -61,6 +61,9 @@ enum Event {
 
 /// Answers `POST /login`.
 pub async fn submit(mut request: HttpRequest) -> Response {
+    if let Some(provider) = super::upstream::named_by_query(&request) {
+        return Box::pin(super::upstream::received(request, &provider, false)).await;
+    }
     let body = request.take_body();
     let context = request.context();
     if !context.sso.serves() {
@@ -246,6 +249,9 @@ impl RequestContext<'_> {
         (username, password): (&str, &str),
         wishes: Wishes,
     ) -> Response {
+        if !asked.takes_way(None) {
+            return self.form(asked, None, "");
+        }
         let at = asked.address();
         match self.judge_credentials(username, password, at).await {
             Judged::Accepted {

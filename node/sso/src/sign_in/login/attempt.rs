@@ -27,7 +27,7 @@ const LIFE: Duration = Duration::from_secs(5 * 60);
 /// How long somebody can install an app, scan and print.
 const SETUP_LIFE: Duration = Duration::from_secs(20 * 60);
 /// The cookie that binds attempts to their browser.
-const ATTEMPT_COOKIE: &str = "__Host-CASATTEMPT";
+pub(super) const ATTEMPT_COOKIE: &str = "__Host-CASATTEMPT";
 /// Hexadecimal digits in its value: the time when it was made, and 16 random bytes.
 const ATTEMPT_DIGITS: usize = 48;
 

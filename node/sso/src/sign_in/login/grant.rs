@@ -39,7 +39,7 @@ impl RequestContext<'_> {
             }
             Err(NotGranted::Access) => self.no_access(target),
             Err(NotGranted::Ticket(TicketError::SessionEnded)) => {
-                let mut response = self.without_session(asked);
+                let mut response = self.without_session(asked).await;
                 set_cookie(&mut response, self.sso.cookies().remove());
                 response
             }

@@ -16,6 +16,7 @@ use castor_authn::Notice;
 use castor_cluster::tickets::{Earlier, Found, Session, SessionStart, TicketError, keep_begin};
 use castor_ops::audit::Action;
 use castor_services::factors::is_shown;
+use castor_services::upstream;
 use castor_web::cookies::Presented;
 use castor_web::headers::Needs;
 use castor_web::pages::{
@@ -79,6 +80,7 @@ impl RequestContext<'_> {
             ..
         } = known;
         let who = principal.id.clone();
+        let earlier = earlier.or_else(|| self.proved_earlier(&principal));
         if let Some(factors) = self.sso.factors.as_ref().filter(|_| is_shown(&principal)) {
             self.bind(factors, &who);
         }
@@ -134,7 +136,21 @@ impl RequestContext<'_> {
         set_cookie(&mut response, new_login);
         set_cookie(&mut response, self.session_cookie(&session, None));
         set_cookie(&mut response, self.warn_cookie(wishes.warn, &session));
+        set_cookie(&mut response, self.remember_way(&session.tgt.principal));
         response
+    }
+
+    /// The sign-in at another provider with which a session goes on, unless the person has proved there just now who they are.
+    fn proved_earlier(&self, person: &Principal) -> Option<Earlier> {
+        let noted = upstream::noted(person).filter(|noted| !noted.is_fresh)?;
+        let tickets = &self.sso.tickets;
+        let ago = noted
+            .proved_at
+            .map_or(0, |date| tickets.date_now().saturating_sub(date));
+        Some(Earlier {
+            authenticated_at: tickets.now().saturating_sub(ago),
+            hard_expiry: u64::MAX,
+        })
     }
 
     /// Goes on with the browser's session if the same user signed in again and the session is not near its end, so that

@@ -12,6 +12,7 @@ mod let_in;
 mod new_login;
 mod owner;
 mod password;
+pub mod upstream;
 pub(crate) mod warn;
 
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use castor_web::form::{self, Form, FormError};
 use castor_web::headers::Needs;
 use castor_web::pages::{AccountState, ErrorKind, Failure, LoginPage, Page, ServiceInfo};
 use castor_web::proof;
+use upstream::Choose;
 use warn::Consent;
 
 /// Parameter of the address to which a browser is sent together with the cookie of its session.
@@ -48,6 +50,7 @@ pub(crate) struct LoginRequest {
     target: Option<Target>,
     /// Whether the browser got the cookie of a session a moment ago.
     was_signed_in: bool,
+    choose: Choose,
 }
 
 impl LoginRequest {
@@ -64,6 +67,9 @@ impl LoginRequest {
 
 /// Answers `GET /login`.
 pub async fn request(received: HttpRequest) -> Response {
+    if let Some(provider) = upstream::named_by_query(&received) {
+        return Box::pin(upstream::received(received, &provider, false)).await;
+    }
     let context = received.context();
     if !context.sso.receives() {
         return context.error(ErrorKind::Unready);
@@ -92,6 +98,7 @@ fn asked_by_query(
     let gateway = query.has("gateway");
     Ok(LoginRequest {
         was_signed_in: query.has(SIGNED_IN),
+        choose: Choose::of(&query),
         ..context.asked(flow, gateway)?
     })
 }
@@ -144,7 +151,7 @@ impl RequestContext<'_> {
             gateway: gateway && !flow.renew,
             target: Some(target),
             flow,
-            was_signed_in: false,
+            ..LoginRequest::default()
         })
     }
 
@@ -198,7 +205,7 @@ impl RequestContext<'_> {
             None if presented == Presented::None && expects_cookie => {
                 self.form(asked, Some(Failure::Cookies), "")
             }
-            None => self.without_session(asked),
+            None => self.without_session(asked).await,
         };
         if remove_cookie {
             set_cookie(&mut response, self.sso.cookies().remove());
@@ -215,7 +222,7 @@ impl RequestContext<'_> {
     ) -> Response {
         let is_unclear = self.is_unclear(asked.target.as_ref(), session).await;
         let mut response = match &asked.target {
-            _ if asked.flow.renew => self.form(asked, None, ""),
+            _ if asked.flow.renew => self.without_session(asked).await,
             None => {
                 let username = session.tgt.principal.id.clone();
                 let page = Page::SignedIn { username };
@@ -225,7 +232,7 @@ impl RequestContext<'_> {
                 if !self.is_enough(session, &target.registered)
                     && !self.is_new_login(session, target) =>
             {
-                self.without_session(asked)
+                self.without_session(asked).await
             }
             Some(target)
                 if is_unclear
@@ -238,7 +245,10 @@ impl RequestContext<'_> {
             {
                 match asked.gateway {
                     true => target.onward.send_back(self, NoTicket::Page),
-                    false => self.step_up(asked, session).await,
+                    false => match Box::pin(self.step_up_there(asked, session)).await {
+                        Some(away) => away,
+                        None => self.step_up(asked, session).await,
+                    },
                 }
             }
             Some(target) => self.ask_or_grant(asked, target, session, consent).await,
@@ -286,10 +296,11 @@ impl RequestContext<'_> {
         registered.takes_session(&facts)
     }
 
-    fn without_session(&self, asked: &LoginRequest) -> Response {
+    async fn without_session(&self, asked: &LoginRequest) -> Response {
         match &asked.target {
             Some(target) if asked.gateway => target.onward.send_back(self, NoTicket::Page),
-            _ => self.form(asked, None, ""),
+            // Boxed, so that requests with a session do not carry it.
+            _ => Box::pin(self.ask_to_sign_in(asked)).await,
         }
     }
 
@@ -314,7 +325,12 @@ impl RequestContext<'_> {
             "" => hint.unwrap_or_default(),
             typed => typed,
         };
+        let ways = self.ways(asked);
+        // Whoever has got as far as a failure has found the password form.
+        let is_typing = failure.is_some_and(|it| it != Failure::Cookies) && asked.takes_way(None);
         let page = LoginPage {
+            without_password: !is_typing && !self.offers_password(asked, ways.len()),
+            ways,
             execution,
             action: self.action(&asked.flow),
             service,
@@ -330,6 +346,11 @@ impl RequestContext<'_> {
         let needs = Needs {
             leads_to: asked.leads_to(),
             picture,
+            fetched: page
+                .ways
+                .iter()
+                .filter_map(|way| way.logo.clone())
+                .collect(),
             ..Needs::default()
         };
         let cookie = self.proof(&page.execution, failure);

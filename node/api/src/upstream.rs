@@ -1,0 +1,47 @@
+//! What a node says about the other providers at which people sign in.
+
+use serde::{Deserialize, Serialize};
+
+/// One provider, as one node has seen it since its start. Dates are in milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UpstreamState {
+    /// Its name in `authn.upstream`.
+    pub name: String,
+    /// `oidc`, `github`, `saml`, `cas` or `header`.
+    pub protocol: String,
+    /// The address to which it sends people back.
+    pub return_url: String,
+    /// When its metadata, or its discovery document and keys, were fetched or read.
+    pub fetched: Option<u64>,
+    /// Why they could not be fetched at the last attempt, or do not count now.
+    pub problem: Option<String>,
+    /// When the last of its certificates ends.
+    pub certificate_ends: Option<u64>,
+    /// When the certificate of Castor's key for it ends.
+    pub own_certificate_ends: Option<u64>,
+    /// When somebody last signed in there.
+    pub last_success: Option<u64>,
+    /// When a sign-in last failed, and why. It names nobody.
+    pub last_error: Option<(u64, String)>,
+}
+
+/// What a provider has sent in a trial, and what Castor would make of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UpstreamTrial {
+    /// The claims or attributes that came.
+    pub sent: Vec<(String, Vec<String>)>,
+    /// The authentication context or `acr`.
+    pub context: Option<String>,
+    /// The user name; `None` if nobody would be signed in.
+    pub user: Option<String>,
+    /// The handler that has the account, if there is one.
+    pub account: Option<String>,
+    /// The attributes that the session would have.
+    pub attributes: Vec<(String, Vec<String>)>,
+    /// The second factor for which the sign-in would count.
+    pub factor: Option<String>,
+    /// Why nobody would be signed in, with the remedy.
+    pub failure: Option<String>,
+}

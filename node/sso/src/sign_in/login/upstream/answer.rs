@@ -1,0 +1,245 @@
+//! Takes the answer of a provider, and lets the person in.
+//!
+//! An answer counts only for an open attempt of this browser at this provider. Any other one may be somebody else's, so it begins
+//! a new sign-in instead, once. That costs the owner of the browser nothing but a redirect.
+
+use axum::response::Response;
+use castor_api::upstream::UpstreamTrial;
+use castor_upstream::{Cause, Claims, Failure, Message, Person, Provider};
+
+use super::super::LoginRequest;
+use super::super::let_in::{Authenticated, Wishes};
+use super::super::warn::Consent;
+use super::attempt::Attempt;
+use crate::factors::record::FRESH_MS;
+use crate::sign_in::request::RequestContext;
+use castor_config::upstream::HANDLER;
+use castor_ops::audit::Action;
+use castor_services::factors::note;
+use castor_services::upstream::{self, Note};
+use castor_web::cookies;
+
+impl RequestContext<'_> {
+    /// Answers the return from a provider, or from the discovery service of a federation.
+    pub(super) async fn answer_of(&self, provider: &Provider, message: &Message<'_>) -> Response {
+        let (state, entity) = provider.named_in(message);
+        let taken = match &state {
+            Some(state) => self.take_attempt(state).await,
+            None => Ok(None),
+        };
+        let (attempt, is_own) = match taken {
+            Ok(Some(taken)) => taken,
+            Ok(None) => {
+                return self
+                    .without_attempt(provider, state.as_deref(), entity)
+                    .await;
+            }
+            Err(error) => return self.ticket_error(error),
+        };
+        let client = attempt.client(self.client);
+        let context = RequestContext {
+            client: &client,
+            ..*self
+        };
+        let asked = match context.asked(self.flow_of_attempt(&attempt), false) {
+            Ok(asked) => asked,
+            Err(refused) => return context.refuse(&refused),
+        };
+        let failure = if attempt.provider != provider.name() {
+            Cause::Invalid.because("the answer has the state of a sign-in at another provider")
+        } else if !context.is_offered(&asked, provider) {
+            return context.form(&asked, None, "");
+        } else if !is_own {
+            Cause::Lost.because("the browser has not sent the cookie of the attempt")
+        } else if provider.settings.is_federation() && attempt.request.entity.is_none() {
+            match entity {
+                Some(entity) => {
+                    let mut chosen = attempt;
+                    chosen.request.entity = Some(entity);
+                    self.sso.upstreams.starts().end(self.own_address());
+                    return context.send_to(provider, &asked, chosen).await;
+                }
+                None => Cause::Cancelled.because("nobody was chosen at the discovery service"),
+            }
+        } else {
+            let config = self.sso.config.load_full();
+            let calls = self.calls(&config);
+            match provider.accept(&calls, &attempt.request, message).await {
+                Ok(claims) => {
+                    return context
+                        .with_claims(provider, (&asked, attempt), claims)
+                        .await;
+                }
+                Err(failure) => failure,
+            }
+        };
+        context
+            .again_or_fail(provider, (&asked, attempt), failure)
+            .await
+    }
+
+    /// Nobody has asked for this answer, or it comes late or for the second time.
+    async fn without_attempt(
+        &self,
+        provider: &Provider,
+        state: Option<&str>,
+        entity: Option<String>,
+    ) -> Response {
+        let asked = LoginRequest::default();
+        if self.session_of(&self.presented()).await.0.is_some() {
+            return self.by_cookie(&asked, Consent::NotAsked).await;
+        }
+        let mut attempt = Attempt::lost(state);
+        attempt.request.entity = entity;
+        let failure = Cause::Lost.because("the answer belongs to no open attempt");
+        self.again_or_fail(provider, (&asked, attempt), failure)
+            .await
+    }
+
+    async fn again_or_fail(
+        &self,
+        provider: &Provider,
+        (asked, mut attempt): (&LoginRequest, Attempt),
+        failure: Failure,
+    ) -> Response {
+        match failure.cause {
+            Cause::Lost if !attempt.is_again => attempt.is_again = true,
+            // Castor asks for its own factor then.
+            Cause::Context if !attempt.request.contexts.is_empty() => {
+                attempt.request.contexts.clear()
+            }
+            _ => return self.failed_at(provider, (asked, &attempt), failure, None),
+        }
+        let (name, why) = (provider.name(), &failure.detail);
+        tracing::debug!(provider = name, why, "a sign-in begins again");
+        self.send_to(provider, asked, attempt).await
+    }
+
+    async fn with_claims(
+        &self,
+        provider: &Provider,
+        (asked, mut attempt): (&LoginRequest, Attempt),
+        claims: Claims,
+    ) -> Response {
+        self.sso.upstreams.starts().end(self.own_address());
+        let config = self.sso.config.load_full();
+        let found = provider
+            .identify(&claims, &self.sso.authn, &config.authn)
+            .await;
+        if let Some(id) = attempt.trial.take() {
+            return self.end_trial(provider, id, trial(claims, found));
+        }
+        let person = match found {
+            Ok(person) => person,
+            Err(failure) => {
+                return self.failed_at(provider, (asked, &attempt), failure, claims.help);
+            }
+        };
+        let what = match &attempt.request.entity {
+            Some(entity) => format!("{} ({entity}): accepted", provider.name()),
+            None => format!("{}: accepted", provider.name()),
+        };
+        let factor = person.factor.clone();
+        let known = self.authenticated(provider, &attempt, &claims, person);
+        if self.asks_for_more(provider, (asked, &mut attempt), &known) {
+            return self.send_to(provider, asked, attempt).await;
+        }
+        let who = Some(known.principal.id.as_str());
+        self.sso.upstreams.count_end(provider, None, self.date());
+        self.audit(Action::AuthenticationEventTriggered, None, provider.name());
+        self.audit(Action::AuthenticationSuccess, who, what);
+        if let Some(factor) = factor {
+            let what = format!("{factor}, at {}", provider.name());
+            self.audit(Action::SecondFactorShown, who, what);
+        }
+        self.signed_in(asked, known).await
+    }
+
+    /// The person with all that their session keeps of this sign-in.
+    fn authenticated(
+        &self,
+        provider: &Provider,
+        attempt: &Attempt,
+        claims: &Claims,
+        person: Person,
+    ) -> Authenticated {
+        let mut principal = person.principal;
+        let proved_at = claims.proved_at.map(|date| date.as_millisecond());
+        let noted = Note {
+            proved_at: proved_at.map(|date| u64::try_from(date).unwrap_or(0)),
+            is_fresh: provider.is_fresh(&attempt.request, claims),
+            without_rights: person.without_rights,
+            logout: self.seal_remote_session(&claims.session),
+        };
+        upstream::note(
+            &mut principal,
+            provider.name(),
+            &noted,
+            claims.aliases.clone(),
+        );
+        if let Some(factor) = &person.factor {
+            note(&mut principal, factor, false);
+        }
+        if person.handler != HANDLER {
+            self.sso.throttle.learn(&principal.id);
+        }
+        let wishes = Wishes {
+            remember_me: false,
+            warn: cookies::warns(self.headers),
+        };
+        Authenticated {
+            is_incomplete: person.is_incomplete,
+            ..Authenticated::new(principal, person.handler, wishes)
+        }
+    }
+
+    /// Whether the provider is asked once more, now that Castor knows who it is. `attempt` then says for what.
+    fn asks_for_more(
+        &self,
+        provider: &Provider,
+        (asked, attempt): (&LoginRequest, &mut Attempt),
+        known: &Authenticated,
+    ) -> bool {
+        let mut person = known.principal.clone();
+        self.let_off(&mut person);
+        if let Some(contexts) = self
+            .demand(provider, asked, &person)
+            .filter(|_| !attempt.has_demanded)
+        {
+            (attempt.request.contexts, attempt.has_demanded) = (contexts, true);
+            return true;
+        }
+        // Whoever sits at a browser that was left open must not set up a first factor.
+        let registered = asked.target.as_ref().map(|target| &*target.registered);
+        let sets_up = !self.lacking(registered, &person).is_empty() && !self.is_guarded(&person.id);
+        let proved_at = upstream::noted(&person).and_then(|noted| noted.proved_at);
+        let is_old = proved_at.is_some_and(|date| date + FRESH_MS < self.sso.tickets.date_now());
+        let forces = sets_up && is_old && !attempt.request.force;
+        attempt.request.force |= forces;
+        forces
+    }
+}
+
+fn trial(claims: Claims, found: Result<Person, Failure>) -> UpstreamTrial {
+    let sent = UpstreamTrial {
+        sent: claims.attributes,
+        context: claims.context,
+        ..UpstreamTrial::default()
+    };
+    match found {
+        Ok(person) => UpstreamTrial {
+            user: Some(person.principal.id),
+            account: (person.handler != HANDLER).then(|| person.handler.to_owned()),
+            attributes: person.principal.attributes,
+            factor: person.factor,
+            ..sent
+        },
+        Err(Failure { detail, user, .. }) => UpstreamTrial {
+            failure: Some(match user {
+                Some(user) => format!("{user}: {detail}"),
+                None => detail,
+            }),
+            ..sent
+        },
+    }
+}

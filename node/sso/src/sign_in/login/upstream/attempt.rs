@@ -1,0 +1,243 @@
+//! Sends somebody to a provider. A ticket keeps the attempt meanwhile, which any node can take, once. Its id is the state that
+//! comes back with the answer, and a cookie binds it to the browser.
+
+use std::time::Duration;
+
+use axum::response::Response;
+use castor_proto::ticket::{Principal, TicketId, Tst};
+use castor_upstream::{Cause, Failure, Hop, Provider, Request};
+use serde::{Deserialize, Serialize};
+
+use super::super::attempt::{ATTEMPT_COOKIE, attempt_cookie, digest};
+use super::super::warn::Consent;
+use super::super::{LoginRequest, asked_by_query};
+use super::KNOWN_AS;
+use super::ways::anybody;
+use crate::sign_in::request::{ClientInfo, RequestContext, set_cookie};
+use castor_cluster::tickets::{Session, TicketError};
+use castor_config::words::hexadecimal;
+use castor_services::upstream;
+use castor_web::flow::FlowState;
+use castor_web::language::Tag;
+use castor_web::{cookies, form};
+
+/// How long somebody can stay at the provider.
+const LIFE: Duration = Duration::from_secs(20 * 60);
+/// Ends the state of an attempt that Castor has begun by itself. It is not in the ticket, which may be what gets lost.
+const AGAIN: &str = "_again";
+/// The parameter of a link for `castor accounts test --upstream`, and the most characters of its value.
+const TRIAL: &str = "trial";
+const TRIAL_MAX: usize = 64;
+
+/// A sign-in whose person is at a provider.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Attempt {
+    pub(super) provider: String,
+    pub(super) request: Request,
+    /// The provider was asked for a second factor, in this attempt or the one before.
+    pub(super) has_demanded: bool,
+    /// Nobody is signed in; the command that knows this id shows the result.
+    pub(super) trial: Option<String>,
+    /// The sealed parameters of the login request, and those that are not in them.
+    flow: String,
+    locale: Option<String>,
+    authn_method: Option<String>,
+    /// Digest of the cookie.
+    browser: String,
+    /// It follows one that was lost.
+    #[serde(skip)]
+    pub(super) is_again: bool,
+}
+
+impl Attempt {
+    /// The attempt after one with this state, of which nothing is left.
+    pub(super) fn lost(state: Option<&str>) -> Self {
+        Self {
+            is_again: state.is_some_and(|state| state.ends_with(AGAIN)),
+            ..Self::default()
+        }
+    }
+
+    /// The client with the parameters that it had at the begin.
+    pub(super) fn client(&self, now: &ClientInfo) -> ClientInfo {
+        ClientInfo {
+            locale: self.locale.as_deref().and_then(Tag::parse),
+            authn_method: self.authn_method.clone(),
+            ..now.clone()
+        }
+    }
+}
+
+impl RequestContext<'_> {
+    /// Answers a link to a provider. Whoever has a session from there needs no other one.
+    pub(super) async fn begin_at(&self, provider: &Provider, query: Option<&str>) -> Response {
+        let asked = match asked_by_query(self, query) {
+            Ok(asked) => asked,
+            Err(refused) => return self.refuse(&refused),
+        };
+        if !self.is_offered(&asked, provider) {
+            return self.form(&asked, None, "");
+        }
+        let trial = form::only(query.unwrap_or_default().as_bytes(), TRIAL);
+        let trial = trial.filter(|id| id.len() <= TRIAL_MAX);
+        let session = self.session_of(&self.presented()).await.0;
+        let is_from_there =
+            |session: Session| upstream::provider(&session.tgt.principal) == Some(provider.name());
+        let is_enough = session.is_some_and(is_from_there) && !self.must_force(&asked, provider);
+        if asked.gateway || is_enough && trial.is_none() {
+            return self.by_cookie(&asked, Consent::NotAsked).await;
+        }
+        let attempt = Attempt {
+            trial,
+            ..Attempt::default()
+        };
+        self.send_to(provider, &asked, attempt).await
+    }
+
+    /// Sends somebody whose session lacks a second factor to their provider, if that can be asked for one.
+    pub(in crate::sign_in::login) async fn step_up_there(
+        &self,
+        asked: &LoginRequest,
+        session: &Session,
+    ) -> Option<Response> {
+        let person = self.seen_from_here(&session.tgt.principal);
+        let provider = self.sso.upstreams.find(upstream::provider(&person)?)?;
+        let request = Request {
+            contexts: self.demand(&provider, asked, &person)?,
+            entity: self
+                .remote_session(&upstream::noted(&person)?.logout)
+                .and_then(|it| it.entity),
+            ..Request::default()
+        };
+        let attempt = Attempt {
+            request,
+            has_demanded: true,
+            ..Attempt::default()
+        };
+        Some(self.send_to(&provider, asked, attempt).await)
+    }
+
+    /// What the provider can be asked for, so that this person need not show Castor a factor. Whoever has one here uses that.
+    pub(super) fn demand(
+        &self,
+        provider: &Provider,
+        asked: &LoginRequest,
+        person: &Principal,
+    ) -> Option<Vec<String>> {
+        let registered = asked.target.as_ref().map(|target| &*target.registered);
+        let contexts = provider.contexts_for(&self.lacking(registered, person));
+        (!contexts.is_empty() && !self.is_guarded(&person.id)).then_some(contexts)
+    }
+
+    /// Sends the browser to a provider. `attempt` has what stays of an earlier one.
+    pub(super) async fn send_to(
+        &self,
+        provider: &Provider,
+        asked: &LoginRequest,
+        mut attempt: Attempt,
+    ) -> Response {
+        let cookie = self.attempt_value();
+        if !attempt.has_demanded {
+            let mut anybody = anybody();
+            self.let_off(&mut anybody);
+            attempt.request.contexts = self.demand(provider, asked, &anybody).unwrap_or_default();
+            attempt.has_demanded = !attempt.request.contexts.is_empty();
+        }
+        attempt.request.force |= self.must_force(asked, provider);
+        attempt.request.secret = hexadecimal(&self.sso.rng.bytes::<32>());
+        attempt.request.began = self.sso.tickets.date_now();
+        attempt.provider = provider.name().to_owned();
+        attempt.flow = self.sealed(&asked.flow).unwrap_or_default();
+        attempt.locale = self
+            .client
+            .locale
+            .as_ref()
+            .map(|tag| tag.as_str().to_owned());
+        attempt.authn_method.clone_from(&self.client.authn_method);
+        attempt.browser = digest(&cookie);
+        match self.keep_and_ask(provider, &mut attempt).await {
+            Ok(hop) => {
+                self.sso.upstreams.count_begun(provider);
+                let mut response = self.hop(hop, &self.title_of(provider));
+                set_cookie(&mut response, attempt_cookie(&cookie));
+                set_cookie(&mut response, self.forget_signed_out());
+                response
+            }
+            Err(failure) => self.failed_at(provider, (asked, &attempt), failure, None),
+        }
+    }
+
+    async fn keep_and_ask(
+        &self,
+        provider: &Provider,
+        attempt: &mut Attempt,
+    ) -> Result<Hop, Failure> {
+        let tickets = &self.sso.tickets;
+        if !tickets.is_read_by_all(KNOWN_AS) {
+            return Err(Cause::NotNow.because("a node runs an older release; finish the upgrade"));
+        }
+        let text = serde_json::json!(attempt).to_string();
+        if !self
+            .sso
+            .upstreams
+            .starts()
+            .begin(self.own_address(), text.len())
+        {
+            return Err(Cause::NotNow.because(
+                "too many sign-ins have begun and not ended; if many people share the address, add it to \
+                 authn.throttle.shared_addresses",
+            ));
+        }
+        let state = Tst {
+            subject: KNOWN_AS.to_owned(),
+            properties: vec![(KNOWN_AS.to_owned(), text)],
+        };
+        let id = tickets.keep(state, LIFE).await;
+        let id = id.map_err(|error| Cause::NotNow.because(error))?;
+        let end = if attempt.is_again { AGAIN } else { "" };
+        attempt.request.state = format!("{}{end}", id.as_str());
+        let config = self.sso.config.load_full();
+        provider.ask(&self.calls(&config), &attempt.request).await
+    }
+
+    /// The address of the client, unless many people share it.
+    pub(super) fn own_address(&self) -> Option<std::net::IpAddr> {
+        let shared = &self.sso.config.load().authn.throttle.shared_addresses;
+        let address = self.client.client.address;
+        address.filter(|address| !shared.iter().any(|one| one.contains(*address)))
+    }
+
+    /// Uses up the attempt with this state, and says whether it is that of this browser. The same browser gets it again for some
+    /// seconds, because people click twice.
+    pub(super) async fn take_attempt(
+        &self,
+        state: &str,
+    ) -> Result<Option<(Attempt, bool)>, TicketError> {
+        let Ok(id) = TicketId::parse(state.strip_suffix(AGAIN).unwrap_or(state)) else {
+            return Ok(None);
+        };
+        let browser = cookies::values(self.headers, ATTEMPT_COOKIE)
+            .next()
+            .map(digest);
+        let who = browser.as_deref().unwrap_or(KNOWN_AS);
+        let kept = self.sso.tickets.use_state_as(&id, who).await?;
+        let kept = kept.filter(|kept| kept.subject == KNOWN_AS);
+        let text = kept.and_then(|kept| kept.properties.into_iter().next());
+        let attempt = text.and_then(|(_, text)| serde_json::from_str::<Attempt>(&text).ok());
+        Ok(attempt.map(|mut attempt| {
+            attempt.request.state = state.to_owned();
+            attempt.is_again = state.ends_with(AGAIN);
+            let is_own = browser.as_ref() == Some(&attempt.browser);
+            (attempt, is_own)
+        }))
+    }
+
+    /// The parameters of the login request with which an attempt began.
+    pub(super) fn flow_of_attempt(&self, attempt: &Attempt) -> FlowState {
+        let tickets = &self.sso.tickets;
+        // The ticket has a life of its own.
+        let opened = FlowState::open(&attempt.flow, &tickets.keyring(), tickets.now(), u64::MAX);
+        opened.unwrap_or_default()
+    }
+}

@@ -1,0 +1,224 @@
+//! What goes to a provider and what comes back, whatever its protocol.
+
+use std::fmt::Display;
+use std::net::IpAddr;
+
+use castor_services::attributes::Attributes;
+use http::HeaderMap;
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// Most characters of a provider's words that pages and logs repeat.
+const WORDS_MAX: usize = 300;
+
+/// A request for a sign-in, which is kept while the person is away.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Request {
+    /// Names the attempt, and comes back with the answer.
+    #[serde(skip)]
+    pub state: String,
+    /// A random text that never leaves the cluster, but for the exchange of a code.
+    pub secret: String,
+    /// The date of the request, in milliseconds since 1970.
+    pub began: u64,
+    /// The person has to prove anew who they are.
+    pub force: bool,
+    /// One of these ways of signing in is wanted.
+    pub contexts: Vec<String>,
+    /// The member of a federation that the person has chosen.
+    pub entity: Option<String>,
+}
+
+/// Where a browser goes next.
+#[derive(Clone)]
+pub struct Hop {
+    /// The address.
+    pub url: String,
+    /// The fields of the form that it posts there; without any, it is a redirect.
+    pub form: Vec<(String, String)>,
+}
+
+impl From<String> for Hop {
+    fn from(url: String) -> Self {
+        let form = Vec::new();
+        Self { url, form }
+    }
+}
+
+/// What has come to the return address of a provider.
+#[derive(Clone, Copy)]
+pub struct Message<'a> {
+    /// The parameters of the query and of the form.
+    pub fields: &'a [(&'a str, &'a str)],
+    /// The query as it was written, over which a SAML signature goes.
+    pub query: &'a str,
+    /// Whether it is a form.
+    pub is_posted: bool,
+    /// The headers, and the address of the connection; `None` for a Unix socket. Only for a request to `/login/NAME`.
+    pub connection: Option<(&'a HeaderMap, Option<IpAddr>)>,
+}
+
+impl<'a> Message<'a> {
+    /// The value of a parameter that is there once.
+    pub fn one(&self, name: &str) -> Option<&'a str> {
+        let mut values = self.fields.iter().filter(|(own, _)| *own == name);
+        let first = values.next().filter(|_| values.next().is_none());
+        first.map(|(_, value)| *value).filter(|it| !it.is_empty())
+    }
+
+    /// Whether one of these parameters is there.
+    pub fn has(&self, names: &[&str]) -> bool {
+        self.fields.iter().any(|(own, _)| names.contains(own))
+    }
+}
+
+/// What a provider has said about a person, for certain.
+#[derive(Clone, Default)]
+pub struct Claims {
+    /// The claims or attributes.
+    pub attributes: Attributes,
+    /// The authentication context, or `acr`.
+    pub context: Option<String>,
+    /// When the person proved who they are.
+    pub proved_at: Option<Timestamp>,
+    /// The provider can say that it has verified a mail address, and does not.
+    pub is_mail_unverified: bool,
+    /// What is needed to sign the person out there.
+    pub session: RemoteSession,
+    /// The names by which the provider can end the session here.
+    pub aliases: Vec<String>,
+    /// Whom the person can ask there.
+    pub help: Option<String>,
+}
+
+impl Claims {
+    /// The values of an attribute with exactly this name.
+    pub fn values(&self, name: &str) -> &[String] {
+        let found = self.attributes.iter().find(|(own, _)| own == name);
+        found.map_or(&[], |(_, values)| values)
+    }
+}
+
+/// The session of a person at a provider.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RemoteSession {
+    /// The entity id of a SAML provider.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub entity: Option<String>,
+    /// The NameID: its value, format, and two qualifiers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) name_id: Option<(String, [Option<String>; 3])>,
+    /// The `SessionIndex`, or the id token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hint: Option<String>,
+}
+
+/// The wish of a provider that sessions end.
+#[derive(Clone, Default)]
+pub struct Logout {
+    /// Those with one of these aliases.
+    pub aliases: Vec<String>,
+    /// Takes the answer there, if it expects the browser back.
+    pub answer: Option<Hop>,
+}
+
+/// Why a sign-in has failed, as far as the person can use it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The provider does not answer.
+    Silent,
+    /// Its answer does not count, or a setting is wrong.
+    Invalid,
+    /// It has signed nobody in.
+    Refused,
+    /// The person has cancelled there.
+    Cancelled,
+    /// It cannot sign the person in in the way that was asked for. Another attempt need not ask for it.
+    Context,
+    /// The answer belongs to no open attempt of this browser, or was used before. Another attempt may succeed.
+    Lost,
+    /// The person had to prove anew who they are, and has not.
+    NotFresh,
+    /// The attribute that names the person has no value, or several.
+    Missing,
+    /// The rules for this provider keep the person out.
+    NotAllowed,
+    /// No account has the name.
+    NoAccount,
+    /// The account may not sign in.
+    Disabled,
+    /// The name is that of an account.
+    NameTaken,
+    /// A directory does not answer, or too many sign-ins have begun.
+    NotNow,
+}
+
+impl Cause {
+    /// The word in metrics, and in the keys of texts.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Silent => "silent",
+            Self::Invalid => "invalid",
+            Self::Refused | Self::Context => "refused",
+            Self::Cancelled => "cancelled",
+            Self::Lost => "lost",
+            Self::NotFresh => "not_fresh",
+            Self::Missing => "missing",
+            Self::NotAllowed => "not_allowed",
+            Self::NoAccount => "no_account",
+            Self::Disabled => "disabled",
+            Self::NameTaken => "name_taken",
+            Self::NotNow => "not_now",
+        }
+    }
+
+    /// A failure with this cause. `detail` is for operators, and names nobody.
+    pub fn because(self, detail: impl Display) -> Failure {
+        Failure {
+            cause: self,
+            detail: harmless(&detail.to_string(), 2 * WORDS_MAX),
+            shown: None,
+            user: None,
+        }
+    }
+}
+
+/// A sign-in that has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// Why.
+    pub cause: Cause,
+    /// What exactly, for operators.
+    pub detail: String,
+    /// What the page repeats: the words of the provider, or the name of an attribute.
+    pub shown: Option<String>,
+    /// The name that came, for the page and the audit log.
+    pub user: Option<String>,
+}
+
+impl Failure {
+    pub(crate) fn showing(self, words: &str) -> Self {
+        let shown = Some(harmless(words, WORDS_MAX)).filter(|words| !words.is_empty());
+        Self { shown, ..self }
+    }
+
+    pub(crate) fn of_user(self, user: &str) -> Self {
+        let user = Some(harmless(user, WORDS_MAX));
+        Self { user, ..self }
+    }
+}
+
+/// Somebody else's words in one short line.
+fn harmless(words: &str, most: usize) -> String {
+    let words = words.trim().chars().take(most);
+    words
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect()
+}
+
+/// The failure of an answer that does not count.
+pub(crate) fn invalid(detail: impl Display) -> Failure {
+    Cause::Invalid.because(detail)
+}

@@ -1,0 +1,209 @@
+//! Says who somebody from a provider is, by the rules of its table.
+//!
+//! Promises: a provider names only the accounts that its pattern allows. Somebody without an account never gets the name of an
+//! account, nor one that belongs to another provider.
+
+use castor_authn::{Admission, Chain, Rejection};
+use castor_config::Authn;
+use castor_config::upstream::{Account, HANDLER};
+use castor_proto::ticket::Principal;
+use castor_services::attributes::{self, Attributes};
+use castor_services::factors::{Factor, without_marks};
+
+use crate::exchange::{Cause, Claims, Failure};
+use crate::provider::Provider;
+
+/// Longest value that names a person, in bytes.
+const NAME_MAX: usize = 256;
+
+/// Somebody who may sign in.
+#[derive(Debug, Clone)]
+pub struct Person {
+    /// With the attributes of the account, and those of the provider that come in.
+    pub principal: Principal,
+    /// The handler that has the account, or [`HANDLER`].
+    pub handler: &'static str,
+    /// Whether a source of attributes did not answer.
+    pub is_incomplete: bool,
+    /// The attributes that give no rights in the console; `None` if the name gives none either.
+    pub without_rights: Option<Vec<String>>,
+    /// The id of the second factor for which the sign-in counts.
+    pub factor: Option<String>,
+}
+
+impl Provider {
+    /// Who this is.
+    ///
+    /// # Errors
+    /// Nobody is signed in.
+    pub async fn identify(
+        &self,
+        claims: &Claims,
+        people: &Chain,
+        authn: &Authn,
+    ) -> Result<Person, Failure> {
+        let name = self.name_in(claims)?;
+        let settings = &self.settings;
+        let found = match settings.account {
+            Account::Required => account(&name, people).await,
+            Account::None => self.stranger(&name, people, authn).await,
+        };
+        let (mut principal, handler, is_incomplete) = found.map_err(|it| it.of_user(&name))?;
+        let mut added = self.attributes_in(claims);
+        added.retain(|(name, _)| attributes::get(&principal.attributes, name).is_none());
+        let names = added.iter().map(|(name, _)| name.clone());
+        let without_rights = match (settings.grants_rights, settings.account) {
+            (true, _) => Some(Vec::new()),
+            (false, Account::Required) => Some(names.collect()),
+            (false, Account::None) => None,
+        };
+        principal.attributes.extend(added);
+        principal.attributes = without_marks(principal.attributes);
+        Ok(Person {
+            principal,
+            handler,
+            is_incomplete,
+            without_rights,
+            factor: self.factor_in(claims),
+        })
+    }
+
+    /// The name that the claims give, if they pass the rules.
+    fn name_in(&self, claims: &Claims) -> Result<String, Failure> {
+        let settings = &self.settings;
+        let user = &settings.user;
+        let value = match claims.values(user) {
+            [value] if !value.is_empty() => value,
+            values => {
+                let count = values.iter().filter(|value| !value.is_empty()).count();
+                let says = format!(
+                    "user: the provider has sent {count} values of {user} that count, not one"
+                );
+                return Err(Cause::Missing.because(says).showing(user));
+            }
+        };
+        let refuse = |says: String| Err(Cause::NotAllowed.because(says).of_user(value));
+        // Others would trim it, or show it as the name of somebody else.
+        let is_odd = |c: char| c.is_control() || c.is_whitespace() && c != ' ';
+        if value.len() > NAME_MAX || value.trim() != value || value.contains(is_odd) {
+            return refuse(format!(
+                "user: {user} is too long, or has impossible characters"
+            ));
+        }
+        if settings.names_by_mail() && claims.is_mail_unverified {
+            return refuse("user: the provider has not verified the mail address".to_owned());
+        }
+        let value = match settings.lower_case {
+            // Unicode would turn the sign for kelvin into `k`.
+            true => value.to_ascii_lowercase(),
+            false => value.clone(),
+        };
+        if !settings.domains.is_empty() && !scope_of(&value).is_some_and(|it| self.has_domain(it)) {
+            return refuse(format!("domains: {user} is not in one of them"));
+        }
+        for (name, wanted) in &settings.require {
+            if !claims.values(name).iter().any(|one| wanted.contains(one)) {
+                return refuse(format!("require: {name} has none of the values"));
+            }
+        }
+        let matched = self.pattern.as_ref().map_or(Some(&*value), |pattern| {
+            let groups = pattern.captures(&value)?;
+            Some(groups.iter().last()??.as_str())
+        });
+        match matched.filter(|name| !name.is_empty() && name.trim() == *name) {
+            Some(name) => Ok(format!(
+                "{}{name}",
+                settings.prefix.as_deref().unwrap_or("")
+            )),
+            None => refuse(format!("user_pattern: {user} does not match")),
+        }
+    }
+
+    pub(crate) fn has_domain(&self, domain: &str) -> bool {
+        let mut own = self.settings.domains.iter();
+        own.any(|own| own.eq_ignore_ascii_case(domain))
+    }
+
+    /// Somebody without an account, if the name is free for this provider.
+    async fn stranger(&self, name: &str, people: &Chain, authn: &Authn) -> Result<Found, Failure> {
+        let owner = authn.upstream.owner_of(name).map(|owner| &owner.name);
+        if owner != Some(&self.settings.name) {
+            return Err(Cause::NotAllowed.because("the name belongs to another provider"));
+        }
+        // The commands of operators take it for the same name without its domain.
+        let mut spellings = vec![name, authn.user_name(name)];
+        spellings.dedup();
+        for spelling in spellings {
+            match people.has_name(spelling).await {
+                Some(false) => {}
+                Some(true) => {
+                    let says = "the name is that of an account here, and account is \"none\"";
+                    return Err(Cause::NameTaken.because(says));
+                }
+                None => {
+                    let says = "a directory does not answer or cannot be searched, so the name may be that of an account";
+                    return Err(Cause::NotNow.because(says));
+                }
+            }
+        }
+        let principal = Principal {
+            id: name.to_owned(),
+            attributes: Vec::new(),
+        };
+        Ok((principal, HANDLER, false))
+    }
+
+    /// The attributes that come in, under their names here.
+    fn attributes_in(&self, claims: &Claims) -> Attributes {
+        let mut found = Attributes::new();
+        for (theirs, ours) in &self.settings.attributes {
+            let mut values = attributes::get(&found, ours).unwrap_or_default().to_vec();
+            values.extend_from_slice(claims.values(theirs));
+            if !values.is_empty() {
+                attributes::set(&mut found, ours.clone(), values);
+            }
+        }
+        found
+    }
+
+    /// The safest factor for which the sign-in counts.
+    fn factor_in(&self, claims: &Claims) -> Option<String> {
+        let said = match &self.settings.factors_in {
+            Some(name) => claims.values(name),
+            None => claims.context.as_slice(),
+        };
+        let ids = said.iter().filter_map(|one| self.settings.factors.get(one));
+        ids.min_by_key(|id| Factor::parse(id)).cloned()
+    }
+
+    /// What the provider can be asked for, so that the sign-in counts for one of these factors.
+    pub fn contexts_for(&self, wanted: &[Factor]) -> Vec<String> {
+        let counts = |id: &String| wanted.iter().any(|factor| factor.id() == id);
+        let table = self.settings.factors.iter();
+        let asked = table.filter(|(_, id)| self.takes_demands() && counts(id));
+        asked.map(|(context, _)| context.clone()).collect()
+    }
+}
+
+/// A person, their handler, and whether a source of attributes did not answer.
+type Found = (Principal, &'static str, bool);
+
+async fn account(name: &str, people: &Chain) -> Result<Found, Failure> {
+    match people.admit(name).await {
+        Admission::Yes(found) => Ok((found.principal, found.handler, !found.without.is_empty())),
+        Admission::No(Rejection::UnknownUser) => Err(Cause::NoAccount.because(
+            "no account has the name; a directory finds people only with bind_dn or anonymous searches",
+        )),
+        Admission::No(rejection) => {
+            let says = format!("the account may not sign in: {}", rejection.as_str());
+            Err(Cause::Disabled.because(says))
+        }
+        Admission::NotNow => Err(Cause::NotNow.because("a directory does not answer")),
+    }
+}
+
+/// What stands behind the one `@` of a value.
+pub(crate) fn scope_of(value: &str) -> Option<&str> {
+    let (name, scope) = value.split_once('@')?;
+    (!name.is_empty() && !scope.contains('@')).then_some(scope)
+}
