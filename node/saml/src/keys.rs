@@ -1,4 +1,4 @@
-//! The identity provider's key, and the certificates of service providers.
+//! Our own keys, and the certificates of the other side.
 
 use std::fmt;
 use std::ops::Range;
@@ -161,7 +161,7 @@ impl fmt::Debug for Certificate {
     }
 }
 
-/// The private key that the identity provider signs with, and its certificate.
+/// The private key that we sign and decrypt with, and its certificate.
 ///
 /// An RSA key signs with RSA-SHA256, an EC key with ECDSA-SHA256. Several service providers refuse ECDSA.
 pub struct Credential {
@@ -186,6 +186,11 @@ impl Credential {
 
     pub fn certificate(&self) -> &Certificate {
         &self.certificate
+    }
+
+    /// Whether others can encrypt for this key: only RSA keys decrypt.
+    pub fn can_decrypt(&self) -> bool {
+        self.key.kind() == KeyKind::Rsa
     }
 
     pub(crate) fn key(&self) -> &PrivateKey {

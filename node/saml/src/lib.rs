@@ -1,4 +1,4 @@
-//! What a SAML 2 identity provider needs of XML, signatures, encryption and bindings.
+//! What both sides of SAML 2 need of XML, signatures, encryption and bindings.
 //!
 //! - [`binding`]: how the browser carries a message, from the query or the form to XML text and back
 //! - [`xml`]: reads a message into a bounded tree, makes it canonical, writes text that is canonical already
@@ -12,6 +12,7 @@
 
 pub mod address;
 pub mod binding;
+mod decryption;
 pub mod encryption;
 pub mod keys;
 pub mod message;

@@ -1,4 +1,4 @@
-//! Keys that sign and verify, parsed once: RSA and EC P-256, both with SHA-256.
+//! Keys that sign and verify, parsed once: RSA and EC P-256, both with SHA-256. An RSA key also decrypts.
 //!
 //! SAML and OpenID Connect share them. Nothing here opens a file or a connection or reads a clock. The cryptographic
 //! library draws the random numbers that signatures need.

@@ -1,10 +1,12 @@
-//! A private key: reading it, signing with it, writing it as PEM text.
+//! A private key: reading it, signing and decrypting with it, writing it as PEM text.
 
 use std::fmt;
+use std::sync::OnceLock;
 
 use aws_lc_rs::encoding::{AsDer as _, Pkcs8V1Der};
 use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::rsa::{OaepAlgorithm, OaepPrivateDecryptingKey, PrivateDecryptingKey};
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _, RSA_PKCS1_SHA256, RsaKeyPair,
 };
@@ -36,6 +38,8 @@ pub enum Error {
 pub struct PrivateKey {
     pair: Pair,
     public: PublicKey,
+    /// The library parses and checks a key again for decrypting, which most keys never do.
+    decrypting: OnceLock<Option<OaepPrivateDecryptingKey>>,
 }
 
 enum Pair {
@@ -86,7 +90,11 @@ impl PrivateKey {
             exponent: public.e,
         })?;
         let pair = Pair::Rsa(pair);
-        Some(Self { pair, public })
+        Some(Self {
+            pair,
+            public,
+            decrypting: OnceLock::new(),
+        })
     }
 
     /// Takes a parsed EC key that signs with `ECDSA_P256_SHA256_FIXED_SIGNING`, and `None` for all others.
@@ -102,7 +110,11 @@ impl PrivateKey {
             y: y.try_into().ok()?,
         })?;
         let pair = Pair::P256(pair);
-        Some(Self { pair, public })
+        Some(Self {
+            pair,
+            public,
+            decrypting: OnceLock::new(),
+        })
     }
 
     /// The kind of the key, which decides the algorithm.
@@ -141,6 +153,32 @@ impl PrivateKey {
             }
             Pair::P256(pair) => Ok(pair.sign(&random, text)?.as_ref().to_owned()),
         }
+    }
+
+    /// Decrypts a short secret with RSA-OAEP. `None` for every failure, and for an EC key.
+    #[must_use]
+    pub fn decrypt(
+        &self,
+        algorithm: &'static OaepAlgorithm,
+        encrypted: &[u8],
+        label: Option<&[u8]>,
+    ) -> Option<Zeroizing<Vec<u8>>> {
+        let Pair::Rsa(pair) = &self.pair else {
+            return None;
+        };
+        let key = self.decrypting.get_or_init(|| {
+            let der: Pkcs8V1Der<'_> = pair.as_der().ok()?;
+            let key = PrivateDecryptingKey::from_pkcs8(der.as_ref()).ok()?;
+            OaepPrivateDecryptingKey::new(key).ok()
+        });
+        let key = key.as_ref()?;
+        let mut secret = Zeroizing::new(vec![0; key.min_output_size()]);
+        let length = key
+            .decrypt(algorithm, encrypted, &mut secret, label)
+            .ok()?
+            .len();
+        secret.truncate(length);
+        Some(secret)
     }
 
     /// The key as PEM text (PKCS#8), which [`read`](Self::read) takes.

@@ -24,7 +24,7 @@ use castor_saml::message::{
     AuthnRequest, Code, Expected, Header, LogoutRequest, LogoutResponse, NameId, NotAccepted,
     SignedIn, Status,
 };
-use castor_saml::metadata::{Endpoint, IdentityProvider};
+use castor_saml::metadata::{Endpoint, RemoteProvider, identity_providers};
 use castor_saml::signature::{self, Sha1};
 use castor_saml::xml::{Limits, read};
 use http::{HeaderMap, header};
@@ -116,7 +116,7 @@ impl Partner {
     }
 
     /// What Castor says about itself, over verified HTTPS.
-    async fn provider(&self) -> Result<IdentityProvider, SignInFailure> {
+    async fn provider(&self) -> Result<RemoteProvider, SignInFailure> {
         let url = format!("{}{SAML_METADATA}", self.app.setup.front);
         let answer = self.app.setup.fetch.get(&url, METADATA_TIME).await;
         let answer = answer.map_err(|error| SignInFailure::NoAnswer(format!("{error:#}")))?;
@@ -126,8 +126,11 @@ impl Partner {
                 answer.status
             )));
         }
-        IdentityProvider::read(&answer.body, self.now())
-            .map_err(|error| SignInFailure::NoAnswer(error.to_string()))
+        let providers = identity_providers(&answer.body, None, self.now());
+        let mut providers =
+            providers.map_err(|error| SignInFailure::NoAnswer(error.to_string()))?;
+        let provider = providers.pop();
+        provider.ok_or_else(|| SignInFailure::NoAnswer(format!("{url} names no identity provider")))
     }
 
     /// The header of a message to `destination`.
@@ -173,7 +176,7 @@ impl Partner {
 
     async fn ask_to_sign_in(&self) -> Result<Response, SignInFailure> {
         let provider = self.provider().await?;
-        let to = by_redirect(&provider.sign_on_services)?;
+        let to = by_redirect(&provider.sign_in)?;
         let request = AuthnRequest {
             header: self.header(&to.location),
             consumer_url: Some(format!("{}acs", self.app.url)),
@@ -192,7 +195,7 @@ impl Partner {
 
     async fn ask_to_sign_out(&self, person: &Person) -> Result<Response, SignInFailure> {
         let provider = self.provider().await?;
-        let to = by_redirect(&provider.logout_services)?;
+        let to = by_redirect(&provider.sign_out)?;
         let request = LogoutRequest {
             header: self.header(&to.location),
             not_on_or_after: Some(self.now() + AGE_MAX),
@@ -215,17 +218,22 @@ impl Partner {
             destination: &format!("{}acs", self.app.url),
             audience: ENTITY_ID,
             now: self.now(),
+            // The demo has one clock.
+            skew: SignedDuration::ZERO,
+            keys: std::slice::from_ref(&*self.app.setup.credential),
         };
         let signed_in = SignedIn::accept(&root, &expected, |request| self.close(request));
         let signed_in = signed_in.map_err(refused)?;
+        let name_id = signed_in.name_id;
+        let name_id = name_id.ok_or_else(|| refused("the response has no NameID"))?;
         let since = signed_in.authn_instant.strftime("%H:%M:%S UTC");
         Ok(Person {
-            user: signed_in.name_id.value.clone(),
+            user: name_id.value.clone(),
             since: since.to_string(),
             issuer: provider.entity_id,
             context: signed_in.authn_context,
             attributes: signed_in.attributes,
-            name_id: signed_in.name_id,
+            name_id,
             session_index: signed_in.session_index,
         })
     }
@@ -256,7 +264,7 @@ impl Partner {
         let request = LogoutRequest::read(&root).map_err(refused)?;
         self.check(&provider, &request.header)?;
         if request.not_on_or_after.is_some_and(|end| end <= self.now()) {
-            return Err(refused(NotAccepted::Time));
+            return Err(self.out_of_time(&request.header));
         }
         self.app.sessions.remove_if(|person| {
             let indexes = &request.session_indexes;
@@ -264,7 +272,7 @@ impl Partner {
             person.name_id == request.name_id
                 && (indexes.is_empty() || person.session_index.as_ref().is_some_and(is_index))
         });
-        let to = by_redirect(&provider.logout_services)?.for_responses();
+        let to = by_redirect(&provider.sign_out)?.for_responses();
         let response = LogoutResponse {
             header: self.header(to),
             in_response_to: Some(request.header.id),
@@ -276,7 +284,7 @@ impl Partner {
     }
 
     /// Whether a message about the end of a session is from Castor, for this address and recent.
-    fn check(&self, provider: &IdentityProvider, header: &Header) -> Result<(), SignInFailure> {
+    fn check(&self, provider: &RemoteProvider, header: &Header) -> Result<(), SignInFailure> {
         let own = format!("{}slo", self.app.url);
         if header.issuer != provider.entity_id {
             return Err(refused(NotAccepted::Issuer));
@@ -285,9 +293,14 @@ impl Partner {
             return Err(refused(NotAccepted::Destination));
         }
         if self.now().duration_since(header.issue_instant).abs() > AGE_MAX {
-            return Err(refused(NotAccepted::Time));
+            return Err(self.out_of_time(header));
         }
         Ok(())
+    }
+
+    fn out_of_time(&self, header: &Header) -> SignInFailure {
+        let difference = self.now().duration_since(header.issue_instant);
+        refused(NotAccepted::Time(difference.as_secs()))
     }
 
     fn answer(&self, answer: Result<Response, SignInFailure>) -> Response {

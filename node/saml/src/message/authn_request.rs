@@ -3,7 +3,7 @@
 use super::{Detail, Error, Header, read_flag};
 use crate::namespace::{ASSERTION, PROTOCOL};
 use crate::signature::is_signed;
-use crate::xml::Element;
+use crate::xml::{Attributes, Draft, Element, Writer};
 
 /// How a requested class of authentication compares with the one that is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,6 +89,29 @@ impl AuthnRequest {
         Ok((request, other))
     }
 
+    /// Writes the message. [`signature::sign`](crate::signature::sign) signs it for a form.
+    pub fn write(&self) -> Draft {
+        let index = self.consumer_index.map(|index| index.to_string());
+        let flag = |is_set: bool| is_set.then_some("true");
+        let attributes = Attributes::new()
+            .with_some("AssertionConsumerServiceURL", self.consumer_url.as_deref())
+            .with_some("AssertionConsumerServiceIndex", index.as_deref())
+            .with_some("ProtocolBinding", self.protocol_binding.as_deref())
+            .with_some("ForceAuthn", flag(self.force_authn))
+            .with_some("IsPassive", flag(self.is_passive));
+        self.header.write("AuthnRequest", attributes, |request| {
+            if self.name_id_format.is_some() || self.allow_create {
+                let policy = Attributes::new()
+                    .with_some("Format", self.name_id_format.as_deref())
+                    .with_some("AllowCreate", flag(self.allow_create));
+                request.leaf(PROTOCOL, "NameIDPolicy", policy, "");
+            }
+            if let Some(context) = &self.context {
+                context.write(request);
+            }
+        })
+    }
+
     /// The entity ids on whose behalf a proxy sends this request. Believe them only if it has a good signature.
     pub fn requesters(request: &Element) -> impl Iterator<Item = &str> {
         let scoping = request.children(PROTOCOL, "Scoping");
@@ -98,6 +121,21 @@ impl AuthnRequest {
 }
 
 impl RequestedContext {
+    fn write(&self, writer: &mut Writer) {
+        let comparison = match self.comparison {
+            Comparison::Exact => "exact",
+            Comparison::Minimum => "minimum",
+            Comparison::Maximum => "maximum",
+            Comparison::Better => "better",
+        };
+        let attributes = [("Comparison", comparison)];
+        writer.element(PROTOCOL, "RequestedAuthnContext", attributes, |context| {
+            for class in &self.classes {
+                context.leaf(ASSERTION, "AuthnContextClassRef", [], class);
+            }
+        });
+    }
+
     fn read(context: &Element) -> Result<Self, Error> {
         let comparison = match context.attribute("Comparison") {
             None | Some("exact") => Comparison::Exact,
@@ -114,5 +152,38 @@ impl RequestedContext {
             comparison,
             classes,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::xml::{Limits, read};
+
+    #[test]
+    fn a_request_is_read_as_it_was_written() {
+        let request = AuthnRequest {
+            header: Header {
+                id: "_q".to_owned(),
+                issue_instant: "2030-01-01T00:00:00Z".parse().unwrap(),
+                destination: None,
+                issuer: "https://app.example.org/sp".to_owned(),
+            },
+            consumer_url: Some("https://app.example.org/acs".to_owned()),
+            consumer_index: Some(7),
+            protocol_binding: Some(crate::binding::POST.to_owned()),
+            force_authn: true,
+            is_passive: true,
+            name_id_format: Some("urn:example:format".to_owned()),
+            allow_create: true,
+            context: Some(RequestedContext {
+                comparison: Comparison::Better,
+                classes: vec!["a".to_owned(), "b".to_owned()],
+            }),
+            signed: false,
+        };
+        let draft = request.write();
+        let root = read(draft.text().as_bytes(), &Limits::MESSAGE).unwrap();
+        assert_eq!(AuthnRequest::read(&root), Ok(request));
     }
 }

@@ -3,6 +3,8 @@
 use jiff::Timestamp;
 
 use super::{Code, Detail, Error, Header, NameId, Status, read_time, write_time};
+use crate::decryption::{Cbc, Decrypter};
+use crate::keys::Credential;
 use crate::namespace::PROTOCOL;
 use crate::signature::is_signed;
 use crate::xml::{Attributes, Draft, Element};
@@ -27,7 +29,22 @@ impl LogoutRequest {
     ///
     /// Another message, another version, values that SAML does not allow, and an encrypted name.
     pub fn read(request: &Element) -> Result<Self, Error> {
+        Self::read_with(request, &[]).map_err(|error| match error {
+            Error::Decryption => Error::EncryptedId,
+            error => error,
+        })
+    }
+
+    /// The same, and decrypts an encrypted name with one of `keys`. It takes only AES-GCM, since the signature may still be
+    /// unchecked.
+    ///
+    /// # Errors
+    ///
+    /// Another message, another version, values that SAML does not allow, and [`Error::Decryption`].
+    pub fn read_with(request: &Element, keys: &[Credential]) -> Result<Self, Error> {
         let header = Header::read(request, "LogoutRequest")?;
+        let name_id = NameId::find(request, &mut Decrypter::new(keys), Cbc::Refused)?;
+        let name_id = name_id.ok_or_else(|| request.missing("NameID"))?;
         let mut session_indexes = Vec::new();
         for index in request.children(PROTOCOL, "SessionIndex") {
             session_indexes.push(index.text()?.to_owned());
@@ -35,7 +52,7 @@ impl LogoutRequest {
         Ok(Self {
             header,
             not_on_or_after: read_time(request, "NotOnOrAfter")?,
-            name_id: NameId::read(request)?,
+            name_id,
             session_indexes,
             signed: is_signed(request),
         })

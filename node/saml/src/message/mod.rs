@@ -1,7 +1,7 @@
-//! The messages that an identity provider reads and writes, as structs.
+//! The messages that identity providers and services read and write, as structs.
 //!
 //! Reading checks the form of a message. Whether it is signed, meant for this endpoint, recent, and from a known service
-//! is for the caller to check.
+//! is for the caller to check. Only [`SignedIn::accept`] checks all that itself.
 
 mod assertion;
 mod authn_request;
@@ -9,7 +9,7 @@ mod header;
 mod logout;
 mod name_id;
 mod response;
-mod service;
+mod signed_in;
 mod status;
 
 #[cfg(test)]
@@ -21,7 +21,7 @@ pub use header::Header;
 pub use logout::{LogoutRequest, LogoutResponse};
 pub use name_id::NameId;
 pub use response::{Protection, Response};
-pub use service::{Expected, NotAccepted, SignedIn};
+pub use signed_in::{Expected, NotAccepted, SignedIn};
 pub use status::{Code, Detail, Status};
 
 use jiff::Timestamp;
@@ -44,6 +44,12 @@ pub enum Error {
     Value(&'static str),
     #[error("the person's name is encrypted, which is not supported; send a NameID")]
     EncryptedId,
+    /// The same for every cause: whoever can tell them apart can learn what is encrypted.
+    #[error(
+        "the message cannot be decrypted; the sender must encrypt for a certificate in our metadata, by RSA-OAEP with the \
+         same hash for digest and mask, and with AES-GCM, or with AES-CBC in a response that is signed as a whole"
+    )]
+    Decryption,
     #[error(transparent)]
     Signature(#[from] signature::Error),
     #[error(transparent)]

@@ -1,6 +1,7 @@
 //! The name by which an identity provider and a service call a person.
 
 use super::Error;
+use crate::decryption::{Cbc, Decrypter};
 use crate::namespace::ASSERTION;
 use crate::xml::{Attributes, Element, Writer};
 
@@ -17,12 +18,25 @@ pub struct NameId {
 }
 
 impl NameId {
-    /// Reads the `NameID` inside `parent`.
-    pub(super) fn read(parent: &Element) -> Result<Self, Error> {
-        if parent.child(ASSERTION, "EncryptedID")?.is_some() {
-            return Err(Error::EncryptedId);
+    /// Reads the `NameID` or the `EncryptedID` inside `parent`, if there is one.
+    pub(super) fn find(
+        parent: &Element,
+        decrypter: &mut Decrypter<'_>,
+        cbc: Cbc,
+    ) -> Result<Option<Self>, Error> {
+        let plain = parent.child(ASSERTION, "NameID")?;
+        match (parent.child(ASSERTION, "EncryptedID")?, plain) {
+            (None, plain) => plain.map(Self::read).transpose(),
+            (Some(_), Some(_)) => Err(Error::Value("NameID")),
+            (Some(encrypted), None) => {
+                let name = decrypter.decrypt(encrypted, "NameID", cbc);
+                let name = name.and_then(|name| Self::read(&name).ok());
+                name.map(Some).ok_or(Error::Decryption)
+            }
         }
-        let name = parent.required(ASSERTION, "NameID")?;
+    }
+
+    pub(super) fn read(name: &Element) -> Result<Self, Error> {
         let attribute = |key| name.attribute(key).map(str::to_owned);
         Ok(Self {
             value: name.text()?.to_owned(),

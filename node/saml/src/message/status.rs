@@ -1,10 +1,14 @@
 //! How a response says what became of the request.
 
+use std::fmt;
+
 use super::Error;
 use crate::namespace::PROTOCOL;
-use crate::xml::{Element, Writer};
+use crate::xml::{Element, Writer, one_line};
 
 const PREFIX: &str = "urn:oasis:names:tc:SAML:2.0:status:";
+/// So much of a message is printed, in characters.
+const PRINTED_MAX: usize = 500;
 
 /// Who is responsible for the outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,5 +124,19 @@ impl Status {
                 status.leaf(PROTOCOL, "StatusMessage", [], message);
             }
         });
+    }
+}
+
+/// One short line: a stranger may have written the message.
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.code)?;
+        if let Some(detail) = self.detail {
+            write!(f, ", {detail:?}")?;
+        }
+        match &self.message {
+            Some(message) => write!(f, ": {}", one_line(message, PRINTED_MAX)),
+            None => Ok(()),
+        }
     }
 }

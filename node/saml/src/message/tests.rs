@@ -184,7 +184,8 @@ fn a_response_is_canonical_and_both_signatures_count() {
         assert_eq!(verify(assertion, &certificates, Sha1::Refused), Ok(()));
 
         let subject = assertion.required(ASSERTION, "Subject").unwrap();
-        assert_eq!(NameId::read(subject), Ok(name_id()));
+        let name = subject.required(ASSERTION, "NameID").unwrap();
+        assert_eq!(NameId::read(name), Ok(name_id()));
         let attributes = assertion.required(ASSERTION, "AttributeStatement").unwrap();
         let value = attributes
             .elements()

@@ -33,6 +33,18 @@ pub enum Error {
     Repeated,
     #[error("the entity is no service provider for SAML 2")]
     Role,
+    #[error(
+        "the entity is no identity provider for SAML 2; give the metadata of the side that signs people in"
+    )]
+    NoIdentityProvider,
+    #[error(
+        "the identity provider has no SingleSignOnService with an http or https address for HTTP-Redirect or HTTP-POST"
+    )]
+    NoSignIn,
+    #[error(
+        "the identity provider has no certificate for signatures with an RSA key of 2048 to 8192 bits or an EC P-256 key"
+    )]
+    NoSigningKey,
     #[error("the service has no AssertionConsumerService, so no response can reach it")]
     NoConsumer,
     #[error(

@@ -1,6 +1,6 @@
 //! The metadata of the identity provider. Equal values give equal bytes, so that all nodes publish the same document.
 
-use super::{Endpoint, METADATA, Texts, UI, XML};
+use super::{Endpoint, METADATA, Texts, UI, XML, scope};
 use crate::keys::Certificate;
 use crate::namespace::{ASSERTION, PROTOCOL, SIGNATURE};
 use crate::xml::{self, Attributes, Draft, Limits, Namespace, Writer};
@@ -23,7 +23,7 @@ pub const CERTIFICATION: &str = "urn:oasis:names:tc:SAML:attribute:assurance-cer
 /// Its values for the versions of Sirtfi. Who follows the second also names the first.
 pub const SIRTFI: [&str; 2] = ["https://refeds.org/sirtfi", "https://refeds.org/sirtfi2"];
 
-const URI: &str = "urn:oasis:names:tc:SAML:2.0:attrname-format:uri";
+pub(super) const URI: &str = "urn:oasis:names:tc:SAML:2.0:attrname-format:uri";
 
 /// What services may sign with. Some take the first entry that they know, so nothing weaker stands here.
 const SIGNING: [&str; 2] = [
@@ -71,7 +71,7 @@ pub struct Logo {
     pub height: u32,
 }
 
-/// Who runs the identity provider. The schema demands at least one text of each kind.
+/// Who runs an entity. The schema demands at least one text of each kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Organization {
     pub names: Texts,
@@ -108,7 +108,11 @@ impl IdentityProvider {
                 for method in SIGNING {
                     extensions.leaf(ALGORITHM, "SigningMethod", [("Algorithm", method)], "");
                 }
-                self.write_attributes(extensions);
+                let categories = (CATEGORY_SUPPORT, &*self.categories);
+                write_attributes(
+                    extensions,
+                    &[categories, (CERTIFICATION, &self.certifications)],
+                );
             });
             self.write_role(entity);
             if let Some(organization) = &self.organization {
@@ -121,27 +125,6 @@ impl IdentityProvider {
         draft.into_text()
     }
 
-    fn write_attributes(&self, extensions: &mut Writer) {
-        let mut all = vec![
-            (CATEGORY_SUPPORT, &self.categories),
-            (CERTIFICATION, &self.certifications),
-        ];
-        all.retain(|(_, values)| !values.is_empty());
-        if all.is_empty() {
-            return;
-        }
-        extensions.element(ENTITY_ATTRIBUTES, "EntityAttributes", [], |attributes| {
-            for (name, values) in all {
-                let name = [("Name", name), ("NameFormat", URI)];
-                attributes.element(ASSERTION, "Attribute", name, |attribute| {
-                    for value in values {
-                        attribute.leaf(ASSERTION, "AttributeValue", [], value);
-                    }
-                });
-            }
-        });
-    }
-
     /// The schema prescribes the order.
     fn write_role(&self, writer: &mut Writer) {
         let want_signed = self.want_requests_signed.to_string();
@@ -152,10 +135,10 @@ impl IdentityProvider {
         writer.element(METADATA, "IDPSSODescriptor", attributes, |role| {
             self.write_extensions(role);
             for certificate in &self.signing {
-                write_key(role, "signing", certificate);
+                write_key(role, "signing", certificate, &[]);
             }
             for certificate in &self.encryption {
-                write_key(role, "encryption", certificate);
+                write_key(role, "encryption", certificate, &[]);
             }
             for service in &self.logout_services {
                 service.write(role, "SingleLogoutService");
@@ -206,7 +189,7 @@ impl IdentityProvider {
 }
 
 impl Organization {
-    fn write(&self, writer: &mut Writer) {
+    pub(super) fn write(&self, writer: &mut Writer) {
         writer.element(METADATA, "Organization", [], |writer| {
             write_texts(writer, METADATA, "OrganizationName", &self.names);
             write_texts(
@@ -221,7 +204,7 @@ impl Organization {
 }
 
 impl Contact {
-    fn write(&self, writer: &mut Writer) {
+    pub(super) fn write(&self, writer: &mut Writer) {
         let of_type = |name| Attributes::new().with("contactType", name);
         let kind = match self.kind {
             ContactKind::Technical => of_type("technical"),
@@ -243,7 +226,7 @@ impl Contact {
 }
 
 impl Endpoint {
-    fn write(&self, writer: &mut Writer, name: &str) {
+    pub(super) fn write(&self, writer: &mut Writer, name: &str) {
         let attributes = Attributes::new()
             .with("Binding", &self.binding)
             .with("Location", &self.location)
@@ -252,20 +235,46 @@ impl Endpoint {
     }
 }
 
-fn write_texts(writer: &mut Writer, namespace: Namespace, name: &str, texts: &Texts) {
+/// Writes those entity attributes that have values.
+pub(super) fn write_attributes(extensions: &mut Writer, all: &[(&str, &[String])]) {
+    if all.iter().all(|(_, values)| values.is_empty()) {
+        return;
+    }
+    extensions.element(ENTITY_ATTRIBUTES, "EntityAttributes", [], |attributes| {
+        for (name, values) in all.iter().filter(|(_, values)| !values.is_empty()) {
+            let name = [("Name", *name), ("NameFormat", URI)];
+            attributes.element(ASSERTION, "Attribute", name, |attribute| {
+                for value in *values {
+                    attribute.leaf(ASSERTION, "AttributeValue", [], value);
+                }
+            });
+        }
+    });
+}
+
+pub(super) fn write_texts(writer: &mut Writer, namespace: Namespace, name: &str, texts: &Texts) {
     for (language, text) in texts {
         let attributes = Attributes::new().with_in(XML, "lang", language);
         writer.leaf(namespace, name, attributes, text);
     }
 }
 
-pub(super) fn write_key(writer: &mut Writer, usage: &str, certificate: &Certificate) {
+/// `methods` are the algorithms that others may encrypt with.
+pub(super) fn write_key(
+    writer: &mut Writer,
+    usage: &str,
+    certificate: &Certificate,
+    methods: &[&str],
+) {
     writer.element(METADATA, "KeyDescriptor", [("use", usage)], |key| {
         key.element(SIGNATURE, "KeyInfo", [], |information| {
             information.element(SIGNATURE, "X509Data", [], |data| {
                 data.leaf(SIGNATURE, "X509Certificate", [], &certificate.base64());
             });
         });
+        for method in methods {
+            key.leaf(METADATA, "EncryptionMethod", [("Algorithm", *method)], "");
+        }
     });
 }
 
@@ -276,8 +285,7 @@ pub fn scopes(text: &str) -> Vec<String> {
         return Vec::new();
     };
     let parts = std::iter::once(&entity).chain(entity.elements());
-    let extensions = parts.flat_map(|part| part.children(METADATA, "Extensions"));
-    let scopes = extensions.flat_map(|extensions| extensions.children(SCOPE, "Scope"));
+    let scopes = parts.flat_map(scope::elements);
     let mut found = Vec::new();
     for scope in scopes.filter_map(|scope| scope.text().ok()) {
         let scope = scope.trim().to_owned();

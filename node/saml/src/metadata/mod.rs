@@ -4,14 +4,18 @@
 //!   caller wants. [`Trust`] says what makes the text acceptable. [`extract()`] makes it shorter.
 //! - [`ServiceProvider`] is one service, and chooses where a message to it goes.
 //! - [`IdentityProvider`] writes our own metadata, and [`entity()`] finds the copy that a federation has of it.
+//! - Where we are the service, [`identity_providers`] reads who signs people in, and [`OwnService`] writes our metadata.
 
 mod endpoint;
 mod entity;
 mod error;
 mod extract;
 mod identity_provider;
+mod own_service;
+mod parts;
 mod pieces;
-mod reader;
+mod remote_provider;
+mod scope;
 mod service_provider;
 mod signed;
 mod source;
@@ -29,6 +33,8 @@ pub use identity_provider::{
     CATEGORY_SUPPORT, CERTIFICATION, Contact, ContactKind, ENTITY_ATTRIBUTES, IdentityProvider,
     Logo, Organization, REFEDS, SCOPE, SECURITY_CONTACT, SIRTFI, scopes,
 };
+pub use own_service::OwnService;
+pub use remote_provider::{RemoteProvider, identity_providers};
 pub use service_provider::{RequestedAttribute, ServiceProvider};
 pub use source::{LENGTH_MAX, Metadata, Stamp, Trust, read, read_as};
 pub use validity::Validity;

@@ -21,8 +21,8 @@ const SKEW: SignedDuration = SignedDuration::from_mins(5);
 
 /// Longest text, in bytes. The largest federations publish 100 MB.
 pub const LENGTH_MAX: usize = 256 << 20;
-/// Most services that are kept of one text.
-const ENTITIES_MAX: usize = 50_000;
+/// Most entities that are kept of one text.
+pub(super) const ENTITIES_MAX: usize = 50_000;
 
 /// What makes metadata acceptable.
 ///

@@ -5,7 +5,7 @@
 
 use super::endpoint::url;
 use super::{Logo, METADATA, Texts, UI, XML};
-use crate::xml::Element;
+use crate::xml::{Element, one_line};
 
 /// Most languages of one text.
 const LANGUAGES_MAX: usize = 40;
@@ -31,11 +31,7 @@ pub(super) fn infos(role: &Element) -> impl Iterator<Item = &Element> {
 /// What the service is for, each text in one line.
 pub(super) fn descriptions(role: &Element) -> Texts {
     texts(role, "Description", |text| {
-        let words: Vec<&str> = text.split_whitespace().collect();
-        let mut line = words.join(" ");
-        if let Some((end, _)) = line.char_indices().nth(DESCRIPTION_MAX) {
-            line.replace_range(end.., "…");
-        }
+        let line = one_line(text, DESCRIPTION_MAX);
         (!line.is_empty()).then_some(line)
     })
 }

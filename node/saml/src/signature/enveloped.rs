@@ -1,8 +1,8 @@
 //! A signature over the element that it is in.
 //!
-//! Exactly one form is accepted: a direct child of the root, with one reference to the root itself, the two transforms
-//! that SAML prescribes, with or without comments, and no other element with the same ID. Everything that moves signed
-//! content to another place breaks this form.
+//! Exactly one form is accepted: a direct child of the signed element, with one reference to that element, the two
+//! transforms that SAML prescribes, with or without comments, and no other element with the same ID. Everything that
+//! moves signed content to another place breaks this form.
 
 use std::collections::HashSet;
 
@@ -93,7 +93,7 @@ pub fn is_signed(element: &Element) -> bool {
     element.children(SIGNATURE, "Signature").next().is_some()
 }
 
-/// Verifies that the sender signed this element. It must be the root of a document.
+/// Verifies that the sender signed this element. If it is not the root, the caller checks the IDs and the elements around it.
 ///
 /// Use the same [`Element`] afterwards: the signature says nothing about another reading of the text.
 ///
@@ -125,9 +125,7 @@ pub fn verify(root: &Element, certificates: &[Certificate], sha1: Sha1) -> Resul
             "Reference does not name the element that it is in",
         ));
     }
-    if !ids_are_unique(root) {
-        return Err(Error::Shape("two elements have the same ID"));
-    }
+    check_ids(root.all())?;
     let text = if form.comments {
         canonical_with_comments(info, &form.prefixes, None)
     } else {
@@ -241,14 +239,12 @@ fn decode(element: &Element) -> Result<Vec<u8>, Error> {
         .map_err(|_| Error::Shape("a value is not base64"))
 }
 
-fn ids_are_unique(root: &Element) -> bool {
+/// Fails if two of these elements have the same ID: a reference could then mean either.
+pub(crate) fn check_ids<'a>(elements: impl Iterator<Item = &'a Element>) -> Result<(), Error> {
     let mut seen = HashSet::new();
-    let mut open = vec![root];
-    while let Some(element) = open.pop() {
-        if element.attribute("ID").is_some_and(|id| !seen.insert(id)) {
-            return false;
-        }
-        open.extend(element.elements());
+    let mut ids = elements.filter_map(|element| element.attribute("ID"));
+    match ids.all(|id| seen.insert(id)) {
+        true => Ok(()),
+        false => Err(Error::Shape("two elements have the same ID")),
     }
-    true
 }

@@ -93,3 +93,13 @@ fn is_special(c: char, value: bool) -> bool {
         _ => !is_char(c),
     }
 }
+
+/// A text for people in one line, cut after `most` characters.
+pub(crate) fn one_line(text: &str, most: usize) -> String {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    let mut line = words.join(" ");
+    if let Some((end, _)) = line.char_indices().nth(most) {
+        line.replace_range(end.., "…");
+    }
+    line
+}

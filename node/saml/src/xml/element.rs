@@ -117,6 +117,16 @@ impl Element {
         })
     }
 
+    /// This element and all in it, in any order. It serves to count them, never to find one.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Element> {
+        let mut open = vec![self];
+        std::iter::from_fn(move || {
+            let element = open.pop()?;
+            open.extend(element.elements());
+            Some(element)
+        })
+    }
+
     /// The elements of this name directly inside this one.
     pub fn children<'a>(
         &'a self,
@@ -149,10 +159,8 @@ impl Element {
     ///
     /// [`Error::Missing`] or [`Error::Several`].
     pub fn required(&self, namespace: Namespace, name: &str) -> Result<&Element, Error> {
-        self.child(namespace, name)?.ok_or_else(|| Error::Missing {
-            parent: self.local_name().to_owned(),
-            name: name.to_owned(),
-        })
+        self.child(namespace, name)?
+            .ok_or_else(|| self.missing(name))
     }
 
     /// The value of an attribute without a prefix that must be there.
@@ -161,10 +169,15 @@ impl Element {
     ///
     /// [`Error::Missing`].
     pub fn required_attribute(&self, name: &str) -> Result<&str, Error> {
-        self.attribute(name).ok_or_else(|| Error::Missing {
+        self.attribute(name).ok_or_else(|| self.missing(name))
+    }
+
+    /// The error for a part that this element lacks.
+    pub(crate) fn missing(&self, name: &str) -> Error {
+        Error::Missing {
             parent: self.local_name().to_owned(),
             name: name.to_owned(),
-        })
+        }
     }
 
     /// Removes elements in this one, at any depth, and all comments.

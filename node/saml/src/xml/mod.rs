@@ -37,4 +37,5 @@ pub use read::read;
 pub use write::{Attributes, Draft, Writer};
 
 pub(crate) use canonical::canonical_with_comments;
-pub(crate) use characters::{is_name_token, truth};
+pub(crate) use characters::{is_name_token, one_line, truth};
+pub(crate) use read::read_inside;

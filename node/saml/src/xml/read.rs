@@ -23,6 +23,19 @@ use super::{Element, Error, Limits, decode};
 /// Text that is not well-formed or exceeds a limit, and what messages never need: a DOCTYPE, entities, and processing
 /// instructions inside the root.
 pub fn read(text: &[u8], limits: &Limits) -> Result<Element, Error> {
+    read_in(text, Scope::outermost(), limits)
+}
+
+/// Reads a decrypted element, which may use the prefixes of the element that it stood in.
+pub(crate) fn read_inside(
+    text: &[u8],
+    parent: &Element,
+    limits: &Limits,
+) -> Result<Element, Error> {
+    read_in(text, Arc::clone(&parent.scope), limits)
+}
+
+fn read_in(text: &[u8], outermost: Arc<Scope>, limits: &Limits) -> Result<Element, Error> {
     if text.len() > limits.bytes {
         return Err(Error::TooLong(limits.bytes));
     }
@@ -32,7 +45,7 @@ pub fn read(text: &[u8], limits: &Limits) -> Result<Element, Error> {
     }
     let mut reader = Reader::from_str(text);
     reader.config_mut().check_comments = true;
-    let mut tree = Tree::new(limits);
+    let mut tree = Tree::new(outermost, limits);
     loop {
         let start = reader.buffer_position();
         let event = reader
@@ -60,11 +73,11 @@ struct Tree<'a> {
 }
 
 impl<'a> Tree<'a> {
-    fn new(limits: &'a Limits) -> Self {
+    fn new(outermost: Arc<Scope>, limits: &'a Limits) -> Self {
         Self {
             limits,
             nodes: 0,
-            outermost: Scope::outermost(),
+            outermost,
             open: Vec::new(),
             root: None,
         }

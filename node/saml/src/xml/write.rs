@@ -69,6 +69,18 @@ impl Draft {
     }
 }
 
+#[cfg(test)]
+impl Draft {
+    /// Any text as a draft. Its signature goes before it.
+    pub(crate) fn of_canonical(text: String, id: &str) -> Self {
+        Self {
+            text,
+            id: Some(id.to_owned()),
+            place: 0,
+        }
+    }
+}
+
 /// The attributes of one element, in any order. An array of names and values is enough where all are there:
 /// `[("ID", "_1")]`.
 #[derive(Clone, Debug, Default)]

@@ -1,6 +1,6 @@
-//! Metadata of applications.
+//! Metadata of applications and identity providers.
 
-use castor_saml::metadata::{Trust, Wish, read};
+use castor_saml::metadata::{Trust, Wish, identity_providers, read};
 use jiff::Timestamp;
 
 /// The bytes of a file, or of what a publisher sends.
@@ -13,6 +13,11 @@ pub fn saml_metadata(bytes: &[u8]) {
         by_hand: false,
     };
     let most = 64 * bytes.len() + 262_144;
+    let providers = super::within(most, || identity_providers(bytes, None, trust.now));
+    for provider in providers.unwrap_or_default() {
+        assert!(!provider.signing.is_empty() && !provider.sign_in.is_empty());
+        assert!(provider.has_scopes() || !provider.owns_scope("example.org"));
+    }
     let Ok(metadata) = super::within(most, || read(bytes, &trust, |_| true)) else {
         return;
     };

@@ -1,6 +1,8 @@
 //! Metadata as federations and people write it: with any prefixes, comments, white space and line ends.
 
 mod identity_provider;
+mod own_service;
+mod remote_provider;
 mod service_provider;
 mod size;
 mod source;

@@ -23,7 +23,7 @@ fn write_service(writer: &mut Writer, id: &str) {
     writer.element(METADATA, "EntityDescriptor", [("entityID", id)], |entity| {
         let protocol = [("protocolSupportEnumeration", PROTOCOL.uri)];
         entity.element(METADATA, "SPSSODescriptor", protocol, |role| {
-            write_key(role, "signing", &sp());
+            write_key(role, "signing", &sp(), &[]);
             for index in 0..8 {
                 let (index, url) = (index.to_string(), format!("{id}/acs/{index}"));
                 let consumer = [("Binding", POST), ("Location", &url), ("index", &index)];

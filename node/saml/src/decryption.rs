@@ -1,0 +1,200 @@
+//! Decrypts an assertion or a name that an identity provider has encrypted for us.
+//!
+//! Promises: all failures look the same, and one message costs few RSA operations. Does not: RSA 1.5, whose failures
+//! give away the key of a message, or RSA-OAEP with two different hashes, which the cryptographic library lacks.
+
+use aws_lc_rs::aead::{
+    self, AES_128_GCM, AES_192_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey,
+};
+use aws_lc_rs::cipher::{
+    self, AES_128, AES_192, AES_256, DecryptionContext, PaddedBlockDecryptingKey, UnboundCipherKey,
+};
+use aws_lc_rs::rsa::{
+    OAEP_SHA1_MGF1SHA1, OAEP_SHA256_MGF1SHA256, OAEP_SHA384_MGF1SHA384, OAEP_SHA512_MGF1SHA512,
+    OaepAlgorithm,
+};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use zeroize::Zeroizing;
+
+use crate::keys::{Certificate, Credential};
+use crate::namespace::{ASSERTION, ENCRYPTION, SIGNATURE};
+use crate::xml::{Element, Limits, read_inside};
+
+/// Most RSA operations for one message. Anybody can send one, and each operation costs as much as a signature.
+const OPERATIONS_MAX: usize = 8;
+
+/// The preferred one first.
+const CIPHERS: [(&str, Mode); 6] = [
+    (
+        "http://www.w3.org/2009/xmlenc11#aes128-gcm",
+        Mode::Gcm(&AES_128_GCM),
+    ),
+    (
+        "http://www.w3.org/2009/xmlenc11#aes256-gcm",
+        Mode::Gcm(&AES_256_GCM),
+    ),
+    (
+        "http://www.w3.org/2009/xmlenc11#aes192-gcm",
+        Mode::Gcm(&AES_192_GCM),
+    ),
+    (
+        "http://www.w3.org/2001/04/xmlenc#aes128-cbc",
+        Mode::Cbc(&AES_128),
+    ),
+    (
+        "http://www.w3.org/2001/04/xmlenc#aes256-cbc",
+        Mode::Cbc(&AES_256),
+    ),
+    (
+        "http://www.w3.org/2001/04/xmlenc#aes192-cbc",
+        Mode::Cbc(&AES_192),
+    ),
+];
+
+/// The first one leaves a sender the least to choose.
+const TRANSPORTS: [&str; 2] = [
+    "http://www.w3.org/2001/04/xmlenc#rsa-oaep-mgf1p",
+    "http://www.w3.org/2009/xmlenc11#rsa-oaep",
+];
+
+/// Whether AES-CBC counts.
+///
+/// *Security*: CBC does not notice changes, so whoever may send changed texts learns the plain one from the answers.
+/// Accept it only below a signature that was verified.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cbc {
+    Refused,
+    Accepted,
+}
+
+/// Decrypts the parts of one message.
+pub(crate) struct Decrypter<'a> {
+    keys: &'a [Credential],
+    operations_left: usize,
+}
+
+impl<'a> Decrypter<'a> {
+    pub(crate) fn new(keys: &'a [Credential]) -> Self {
+        Self {
+            keys,
+            operations_left: OPERATIONS_MAX,
+        }
+    }
+
+    /// The element called `name` in an `EncryptedAssertion` or `EncryptedID`. `None` for every failure.
+    pub(crate) fn decrypt(&mut self, encrypted: &Element, name: &str, cbc: Cbc) -> Option<Element> {
+        let data = encrypted.required(ENCRYPTION, "EncryptedData").ok()?;
+        let method = data.required(ENCRYPTION, "EncryptionMethod").ok()?;
+        let method = method.attribute("Algorithm")?;
+        let (_, mode) = CIPHERS.into_iter().find(|(uri, _)| *uri == method)?;
+        if matches!(mode, Mode::Cbc(_)) && cbc == Cbc::Refused {
+            return None;
+        }
+        let mut content = Zeroizing::new(cipher_value(data)?);
+        let infos = data.children(SIGNATURE, "KeyInfo");
+        let mut keys = infos
+            .chain([encrypted])
+            .flat_map(|parent| parent.children(ENCRYPTION, "EncryptedKey"));
+        let key = keys.find_map(|key| self.decrypt_key(key))?;
+        let text = mode.decrypt(&key, &mut content)?;
+        let element = read_inside(text, encrypted, &Limits::MESSAGE).ok()?;
+        element.is(ASSERTION, name).then_some(element)
+    }
+
+    /// The key in an `EncryptedKey`, if it is for us.
+    fn decrypt_key(&mut self, encrypted: &Element) -> Option<Zeroizing<Vec<u8>>> {
+        let method = encrypted.required(ENCRYPTION, "EncryptionMethod").ok()?;
+        let algorithm = oaep(method)?;
+        let label = match method.child(ENCRYPTION, "OAEPparams").ok()? {
+            Some(label) => Some(decode(label)?),
+            None => None,
+        };
+        let value = cipher_value(encrypted)?;
+        let readers = readers(encrypted);
+        for key in self.keys.iter().filter(|key| key.can_decrypt()) {
+            // A renewed certificate can have the same key.
+            let is_ours = |reader: &Certificate| reader.key() == key.certificate().key();
+            if !readers.is_empty() && !readers.iter().any(is_ours) {
+                continue;
+            }
+            self.operations_left = self.operations_left.checked_sub(1)?;
+            if let Some(secret) = key.key().decrypt(algorithm, &value, label.as_deref()) {
+                return Some(secret);
+            }
+        }
+        None
+    }
+}
+
+/// The algorithms that senders may use, for our metadata.
+pub(crate) fn methods() -> Vec<&'static str> {
+    let ciphers = CIPHERS.into_iter().map(|(uri, _)| uri);
+    ciphers.chain(TRANSPORTS).collect()
+}
+
+#[derive(Clone, Copy)]
+enum Mode {
+    Gcm(&'static aead::Algorithm),
+    Cbc(&'static cipher::Algorithm),
+}
+
+impl Mode {
+    /// `content` begins with the initial value.
+    fn decrypt<'a>(self, key: &[u8], content: &'a mut [u8]) -> Option<&'a [u8]> {
+        let text = match self {
+            Self::Gcm(algorithm) => {
+                let (nonce, rest) = content.split_first_chunk_mut::<NONCE_LEN>()?;
+                let key = LessSafeKey::new(UnboundKey::new(algorithm, key).ok()?);
+                key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), rest)
+            }
+            Self::Cbc(algorithm) => {
+                let (start, rest) = content.split_first_chunk_mut::<16>()?;
+                let key = UnboundCipherKey::new(algorithm, key).ok()?;
+                // Only the last byte of the padding has a meaning in XML.
+                let key = PaddedBlockDecryptingKey::cbc_iso10126(key).ok()?;
+                key.decrypt(rest, DecryptionContext::Iv128((*start).into()))
+            }
+        };
+        Some(text.ok()?)
+    }
+}
+
+/// The form of RSA-OAEP that an `EncryptionMethod` names. The digest decides: a key with another hash in its mask fails
+/// like a wrong key.
+fn oaep(method: &Element) -> Option<&'static OaepAlgorithm> {
+    if !TRANSPORTS.contains(&method.attribute("Algorithm")?) {
+        return None;
+    }
+    let Some(digest) = method.child(SIGNATURE, "DigestMethod").ok()? else {
+        return Some(&OAEP_SHA1_MGF1SHA1);
+    };
+    match digest.attribute("Algorithm")? {
+        "http://www.w3.org/2000/09/xmldsig#sha1" => Some(&OAEP_SHA1_MGF1SHA1),
+        "http://www.w3.org/2001/04/xmlenc#sha256" => Some(&OAEP_SHA256_MGF1SHA256),
+        "http://www.w3.org/2001/04/xmlenc#sha384"
+        | "http://www.w3.org/2001/04/xmldsig-more#sha384" => Some(&OAEP_SHA384_MGF1SHA384),
+        "http://www.w3.org/2001/04/xmlenc#sha512" => Some(&OAEP_SHA512_MGF1SHA512),
+        _ => None,
+    }
+}
+
+/// The certificates for which an `EncryptedKey` says that it was made. Many say nothing.
+fn readers(encrypted: &Element) -> Vec<Certificate> {
+    let infos = encrypted.children(SIGNATURE, "KeyInfo");
+    let data = infos.flat_map(|info| info.children(SIGNATURE, "X509Data"));
+    let certificates = data.flat_map(|data| data.children(SIGNATURE, "X509Certificate"));
+    certificates
+        .filter_map(|one| Certificate::read(one.text().ok()?).ok())
+        .collect()
+}
+
+fn cipher_value(parent: &Element) -> Option<Vec<u8>> {
+    let data = parent.required(ENCRYPTION, "CipherData").ok()?;
+    decode(data.required(ENCRYPTION, "CipherValue").ok()?)
+}
+
+fn decode(element: &Element) -> Option<Vec<u8>> {
+    let text: String = element.text().ok()?.split_ascii_whitespace().collect();
+    STANDARD.decode(text).ok()
+}

@@ -1,0 +1,84 @@
+//! The domains that an identity provider may name behind the `@` of people's attributes.
+
+use std::sync::OnceLock;
+
+use regex::bytes::{Regex, RegexBuilder};
+
+use super::parts::flag;
+use super::{METADATA, SCOPE};
+use crate::xml::Element;
+
+/// Longest domain, and longest regular expression, in bytes.
+const LENGTH_MAX: usize = 255;
+/// Most regular expressions of one identity provider. Further ones match nothing.
+const PATTERNS_MAX: usize = 16;
+/// Most memory of one regular expression, in bytes.
+const COMPILED_MAX: usize = 256 * 1024;
+
+/// All `shibmd:Scope` of one identity provider.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Scopes {
+    domains: Vec<String>,
+    /// Each is compiled at its first use: most members of a federation never send anybody.
+    patterns: Vec<(String, OnceLock<Option<Regex>>)>,
+}
+
+impl Scopes {
+    /// A broken scope stays, and matches nothing. Without it, the provider would look like one that declares none.
+    pub(super) fn read(parents: [&Element; 2]) -> Self {
+        let mut scopes = Self::default();
+        for scope in parents.into_iter().flat_map(elements) {
+            let text = scope.text().unwrap_or_default().to_owned();
+            if !flag(scope, "regexp") {
+                scopes.domains.push(text);
+            } else if scopes.patterns.len() < PATTERNS_MAX {
+                scopes.patterns.push((text, OnceLock::new()));
+            }
+        }
+        scopes
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.domains.is_empty() && self.patterns.is_empty()
+    }
+
+    pub(super) fn contains(&self, scope: &str) -> bool {
+        if scope.is_empty() || scope.len() > LENGTH_MAX || scope.contains('@') {
+            return false;
+        }
+        let mut patterns = self
+            .patterns
+            .iter()
+            .filter_map(|(text, compiled)| compiled.get_or_init(|| compile(text)).as_ref());
+        self.domains
+            .iter()
+            .any(|one| one.eq_ignore_ascii_case(scope))
+            || patterns.any(|pattern| pattern.is_match(scope.as_bytes()))
+    }
+}
+
+/// The `Scope` elements of an entity or a role.
+pub(super) fn elements(parent: &Element) -> impl Iterator<Item = &Element> {
+    let extensions = parent.children(METADATA, "Extensions");
+    extensions.flat_map(|extensions| extensions.children(SCOPE, "Scope"))
+}
+
+/// An expression that must match the whole domain.
+fn compile(pattern: &str) -> Option<Regex> {
+    if pattern.len() > LENGTH_MAX {
+        return None;
+    }
+    let build = |pattern: &str| {
+        let mut builder = RegexBuilder::new(pattern);
+        // Unicode takes the Kelvin sign for a K.
+        builder.unicode(false).case_insensitive(true);
+        builder
+            .size_limit(COMPILED_MAX)
+            .dfa_size_limit(COMPILED_MAX)
+            .build()
+            .ok()
+    };
+    // With parentheses that do not pair, it could leave the anchors.
+    build(pattern)?;
+    build(&format!(r"\A(?:{pattern})\z"))
+}

@@ -1,0 +1,67 @@
+<?xml version="1.0"?>
+<samlp:Response xmlns:samlp="urn:oasis:names:tc:SAML:2.0:protocol" xmlns:saml="urn:oasis:names:tc:SAML:2.0:assertion" xmlns:xs="http://www.w3.org/2001/XMLSchema" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" ID="_r" Version="2.0" IssueInstant="2030-01-01T00:00:00.123Z" Destination="https://app.example.org/acs" InResponseTo="_q">
+  <saml:Issuer>https://sso.example.org/idp</saml:Issuer><!--_r-->
+  <samlp:Status><samlp:StatusCode Value="urn:oasis:names:tc:SAML:2.0:status:Success"/></samlp:Status>
+  <saml:EncryptedAssertion><e:EncryptedData xmlns:e="http://www.w3.org/2001/04/xmlenc#" Type="http://www.w3.org/2001/04/xmlenc#Element"><e:EncryptionMethod Algorithm="http://www.w3.org/2001/04/xmlenc#aes256-cbc"/><KeyInfo xmlns="http://www.w3.org/2000/09/xmldsig#"><e:EncryptedKey><e:EncryptionMethod Algorithm="http://www.w3.org/2001/04/xmlenc#rsa-oaep-mgf1p"/><e:CipherData><e:CipherValue>MVU2HAGImpwN55cc3yQyjH9FJRK4H6MTBRCv1WdV8f4/PKQHLyCjufQmHw6TSruS
+xN9q/IvxCU6fehX1XK0DVbGMRlRtjPowyV0wTEiNS3npiMTvT4ExdKnxpVFG+Yvu
+pjweJGR8KjproqhQNWWWg3TCGDn4WQ12jasqJKuyoPVT/tnkdNs7FlxLFdWVeclu
+jaZcFTo/Fpt/rTgrK9DtleJnpFZua8Gr+B7jm3b1W4tGfLDnzphC4eX5q8aYCQyL
+IZ2dOFOj98TnCUdLUJRgkO+Kej1bBJHiLeZOKWRz8+JT58l/SXrLrjJHg2BWfquu
+1bDXNEwJdV2eh82eLoOPMw==</e:CipherValue></e:CipherData></e:EncryptedKey></KeyInfo><e:CipherData><e:CipherValue>dDvcCQBIUOpr+dQwwKEx2e8NcEutTpdBjnjqI1FHNVEd+PDhvOMjVyJZV/PqzAGL
+9a1ZVmZci3tZxP8pwo1pqbL/aJtomRTjvp46AUt8J42d327lo6w0BEDMOz0dGGcV
+wO8u0kn3XdgQWTobOsU2+jXdFOrq8KhyzlC8hDOZaIDTizfOuZ73TrTZc+9+Ef5S
+VLpjiQ100z1iGRNtuCUB4/WmOT9AvYKt990vZSmbX+/x+5bCNanPXygfNa8qRCun
+99UvPdEGoZO4tZWrd0enYLO5pg2tQ2uXZAz085R1/85S/KoJsXuxUHm5NIfINaNH
+tnXGHqfD6KKkaX15/NppF9J0W6i7z7dUQUgsEQHncP3AAiG1owu5oVT6+DQtb/Ht
+/QCL79ps+eNKA7AoLZ6/Y2nc44Y2S1cxM9HKoTo834RCBcF7eRd1Nk8rDeR6KDG5
+1ZLS/IUQ3r53GjGr/ri2K4RVPkHCJscP9XAl1BWiCe6o31tv9TcrsfNXVJS4anc2
+wQ+Ks/nigaR5/b4jm834GEidXKmiAIxS6mnL+YTHtrGscRZwNmOLxINp3PNFUmTo
+ldn7F2A7Mn2kIi+pLGAmcX3dtLK3aq2kcsoLLa89Oh85t9QWCMd9C9eQ3IS5uP4r
+28u2A4NdAdzt6g6SIb5ZHsfSLXA1T+Go9Vvwaw4QrS/IDpKCznZhxMXEJHiyna1U
+xiPk01ti6it7HM7FBGehXWkN+Qqa/29qJDtYAurYYmojprVD374jJV+nnvyM4/I4
+jBHzGx4LF1roaUC8qBzKELRL3bNsvGCnHSPMaFauGxU2epwBtYxcWyUrClAgfEJX
+8qjMUjUvN0pQ+m9B36L+CLTPBbK9AmG+Mf9nC17WRrh7EQrmCbc8LfSIC+aExabn
+6krJDVem3xvdB/RfH6jNjV7MZs4UHqAc9pbWnle4PuUCgwbgu8UhTYyZnPRtNQ3L
+Dvri0ExJBiG6bC9rdKg05nFW8UEh3gkpF/Az4sjGn7Us8WN3h5VeYfdrT/7dgDLY
+V+hyV44C4fOszPN83HjV9W7hLPBOppf0CO89ogk48/Tkzqk1PaKeWXqcHYC4YIQg
+Ic5uuARqPTOwIJ9aBjWRKmBUROU8SGYEKAITdINctluVDWEzqrKYKnEBhgrfcXat
+JFyPz0c4eNH1I1giJZkQNlEEM/D6LY7vAcft1qcGoEocT4YyAwQfQ33G3UyvSsAE
+q2ws2oz70XgTiJUZ36yhDEI35CRpiB5XhAv9JX6l8kch8hR4VF+XlmfVX2DK+eiC
+lIubN6+FM4si3WDHtHXMzUdeMiJSsxyVzvqKLRPtWl4KK0G5OGHJ/MC9hA6Yq+Lt
+uLS3NIO+qlIzUT2YjB7WPe7S1WzI42xOjZ5sFg1gJn9VZm2wDnzHAw/+z1NNSy3o
+kaQFkrcy7mSib4nL7TVi1SzgWf6zGSPVNFmdKSVzmBV+CandJKrRmFUOU2W1hjr+
+T6NX3iDlhMoJ6ZPzJkIlLAhHIJYN0bu4BrQjCj3UpoSENoulC7yDKsnVrFOUyxmH
+zqIq3+hDry95wQGl8CSy18NAGs57wWSC3UAANLhEm60HE7GShGYpoOpLR9Wpygt+
+QZe1IU5slcJ9LiFUv+DaLwcAwnaoUNd+A9me1OVnbuFV7mES5ZKZq1EtpBzwdQrO
+UeNYI6JwqQt6cL0dDVCv7Re8+WbG7HyeP8r0PnjA9YAfh7+w0CERv3dBYJW44e7Q
+H2C33zaRI6siG2X2MG9jtG/wckwhtrH7w0tAPCem/dTEfAE5HeLPJVpxROtk8rQa
+pePfzb552vIWjP/t7kLXc5nPp1bJI8HITahIIhTkxJ5qpb91JVM6s2Mc2tNBDeLx
+CXCnK9GAQcwMXxgVhiSDhdRdgD2yFTrWhW2ZLSOrVUsq6lcZFYfcLc0O9dRs12F7
+oXPlw9gqVWD5pMP67y+fUBwEf+UVpkrAaNtiGL6YXbB42kvY/0qXva052IpC5hmR
+oxREc4ZiKAKdrRDXUzI9AB9gfvwW6a4O9OeXuBB63n+A6f537TbXdm/oLA5d3VaX
+ls89VKIbuee5DG/9Q8/PL3lDVX1Vodd2OFN81/TuGhhe5cANk1UmU6v2HxIfVMg0
+oYB6vDPeLPsLTlddPeZR7jVihT4F5vZX/3th0xc/NS2QmVQFp/VqCki4YnTTotmc
+DYpDXgxoh4X1nLViL9ohG8r3Q5zP8me5Vrb2e6e4fPohKFd2h/31+J3QDMEYV7VA
+FedC4NVOjKzeEQ964qacADG2iN+r/OaWI6YhdWAAW6kugLeXMie3tQKCKtSYUlvO
+986TeZdd+5QGtoQX7GdasDvXPODlVBOJb8fSFYUhy81lzxZCfJOJkjKDy47V62Gw
+OAL6Joddvba6V5ayULK0xlxfRTbE5V+r4DOYVobQ8ySlL5vkaFwrECG4KKz5t0cR
+9p7+sWZBS3++2hWHJpIFaLF05y8kHrSx+9OrUInf77GYm+wvJq82/SW3PMyuzOl4
+XV2J9d6ML8cnT81RQgrTzv+N+br/tE+RsuN+htfg9nellG9VBB7DP7P3SASP9GQa
+aA68vn3qRowFs2W+e2G5ic1b7Pj+KP1j4bR8RDFx+yZHqcW/9Ng2DhbhbT/PJNNO
+ccYndZEE8tHJSABUi6WsPOPknWBF7Sgq6m4gFe4dCR52oFxsjs2KsUJNo5H87tKa
+6ZX63YCtTZm6qpFkimI01Ikq2dEtTxg7+PJDODudFC3wUiv6mNBQQ6JA909ddXV1
+iE6M+5QdsJue3cu9/U7kC5/qXlSuXaCZ/eS03mCU0IqzHmcSX6lXlHY0jHD71kBB
+sfvE9b/G4Xa1jaRcel3w878MqznqjMFT+F58JmcE50rJAEofEcyIdx1jfFwdmHFv
+BEcXPBy91ofV9qiF4vF+WxVBD1Z8aImrS/UQb6DKsmfKV7Sfvunz1cBScgfE8qjQ
+TWx0wgzAeoT7E7LneavOIOqyouSdaLUGjbNy3ri0W4ai/ziVymnwGXL7olEUPg1a
+cRd1lALNJCuS0IvSuiZHdtFZ04k30HO5T/3nrAhGHMfdxI+JM5Ywrl6spYTYxTbn
+qXl83O79SEsCxj/QTQOFuCK05rmR86C22x8nuPwWwcvR4A1OLa3S4d9RFuNtfEH9
+xRgaE9bHC+zahnqYZc9A4TReQtBiJ6jgauaF36bE+WG5H9izArjGrrjcwXXVREWW
+dMbk1vcBbcUXs60GQJ1+BkFgdLEPqKv1T2aRD1UfPSGMGk30Q5qfM6y23EfvLfnm
+U+6ppg/Eqe39C6JyBvw2MB6eUZ7YoHyeSRjdYUQ3jnUTEebuhc/em7Af8sTb74AM
+Lq4DzUH9hqwy4sKf0jO/v/gjh2hRJA/En9J8txr2YFjF76m9N6gK/thV6cNA9VkO
+7zs8eHoks4rUbrRiqvFtmNLgCq4llaLXiQ6lZOL1SPY5pYND9ofKU7CGlaIs4g0a
++QQI65nIz3oF2n2Fyr3NbizI61ylFlDYvDqdKv9KmSBYzrlqfkORnLK1B2e3EetA
+CukP9fJelPkTsTkjwH1VclFpHJ4cu81B5SN/DVo2LfLAM+TzbX0j66us/NRYKqic
+B1GtMpkt+WAhD+pXQCqQu0vlDxFFoe43E4zB+MyJGT8=</e:CipherValue></e:CipherData></e:EncryptedData></saml:EncryptedAssertion>
+</samlp:Response>

@@ -1,0 +1,62 @@
+<?xml version="1.0"?>
+<samlp:Response xmlns:samlp="urn:oasis:names:tc:SAML:2.0:protocol" xmlns:saml="urn:oasis:names:tc:SAML:2.0:assertion" xmlns:xs="http://www.w3.org/2001/XMLSchema" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" ID="_r" Version="2.0" IssueInstant="2030-01-01T00:00:00.123Z" Destination="https://app.example.org/acs" InResponseTo="_q">
+  <saml:Issuer>https://sso.example.org/idp</saml:Issuer><!--_r-->
+  <samlp:Status><samlp:StatusCode Value="urn:oasis:names:tc:SAML:2.0:status:Success"/></samlp:Status>
+  <saml:EncryptedAssertion><e:EncryptedData xmlns:e="http://www.w3.org/2001/04/xmlenc#" Type="http://www.w3.org/2001/04/xmlenc#Element"><e:EncryptionMethod Algorithm="http://www.w3.org/2009/xmlenc11#aes256-gcm"/><KeyInfo xmlns="http://www.w3.org/2000/09/xmldsig#"><e:EncryptedKey><e:EncryptionMethod Algorithm="http://www.w3.org/2009/xmlenc11#rsa-oaep"><DigestMethod Algorithm="http://www.w3.org/2001/04/xmlenc#sha256"/><MGF xmlns="http://www.w3.org/2009/xmlenc11#" Algorithm="http://www.w3.org/2009/xmlenc11#mgf1sha256"/></e:EncryptionMethod><e:CipherData><e:CipherValue>i8I/thvYxwa5xwTIN88JHOWKUEnhkNVJsDrI+pCK7w5LhAOPWSnvHbyIcNEMebspmZjWu5lacBWpsPyZgbus28iFQSKU2ByWI6FaF9KdHXCwNnwEOtnXVeXn3QQSSmkbHdOTEHG/P/+tgR2ti3Nox2b2PzJdbaZJeql6NS+C5zwl5lP3Ac1V6m1kU4K1yD6zoxS4L9Xo/naizHIqAKFOG8p+Xqb0GYmXGkQxWIs582OT3+0SjnKcLpD8E13NFaByUuE+DWT+3Z1FR+XvGljvXwlZiEXP1WZ77R2A8fAs7N0mOQh+BGLqBu/PIvmsgQ0UduNps558otI11PlqSj6QIg==</e:CipherValue></e:CipherData></e:EncryptedKey></KeyInfo><e:CipherData><e:CipherValue>fKM1odx2KUTp/9V4CXeYrHGgq8IWs+foUp6gd8auMNaykWaG/C53SCJmU+J8B/yZ
+CmEpO1bOC1v/4cganMXIZsZnBVSRlKnw8gKJiHrqs593kp0vTJ2Euz9ipGeWJW9P
+LQ1lrbHmjbIbOTYYA0uWjlzdBy2pSgOqehQd+XVYXmgxwsCMpj7BZv0pNXUOieok
+KbVOhklXbGz/keugG9Q/QvpYeHLN8HMWWOQL//yu2ZLt3FtGo36DzSjTmB9uQQPY
+4zaSNYkRp8PnzXz08/11F0cFmawbH6+TXc4xBIGDAM4Biv32z++JnH7hUiVyc4rG
+958Of5myeiCWc7/vBKrLWybRl6gHy22ohjcJ1NkL9EHPht+Pqtw3YFSna2aQIruD
+xv9DVcsEi8NTv8xlpyV4WX0+FhS6qgGG+RMJG8Hqsein+Funfyg3Cvme7/fKLWEn
+8GZM5Cj6j9GGolL20pljf//VTGgjkRSxAXJlJmyKISpDOaFmMMlrxvRbo58TIeE5
+SK57TSyGIXQXg7kIv0u93cDoUKCDL47nM6HkQNoiLKCKSFbiN/P8/eYBRcI3aLsD
+bou1dOXMInb6bOqEJ08i+2FZVzn5SPx5cV7WZnoRl0JK0ZfFuYZCkzT+KzYgeu9A
+eTprFqcZul5znoPp4l27XcXzCcnROLzd9SKOvId8yPKgzk/SSoYRNfc06/dqZQBX
+UdA48C8t8Vu5t/gWafsEa+gL+EBoNBCSZi0/ki3Eyoq7p+fKP4idb+2F06vsDpJL
+Bu5bSTywySWp29pnB6anc0zxVExahYc7AIkcIxg8Y3GjK5NJv3F4wtegk+FqxEUQ
++M2G03kfz5LuTGNSb0I4N7zYChafIEUXNibCMaqsPWApZyiRQsYU+sq62r4l9afr
+BqxnEgVq3hIQNCbM52sdfBT3BQgq8MVHrney80DOmGyRVy7FyB8rkTMIYyh/nSZd
+y0g09TMxAkI7YR/KT+OqBdShN54vK2zbAtdj63laa6C9kehMsOiNwjw6JJ4jZPd3
+ZhEyzj0GLPlorAMIrptVu8WUZa/QhPIa5g/m75uNFmfFaTUAr7xteTCrJyJqUVQp
+dAF6chc+GbhtnvIDRknji96+SMGQK5feaSjfOBtt4zUoyL5AzmrCm8i+sd/aYN/v
+J+ccYl15VGVGqY1G4PX5zbMDDW7t7fdpqHN1J4Z6F8l9CdolRzEvQrR07iR+mpQn
+wH5yYPTHFpU1HMT39RAF2qatSNgbQza7/rLF6hfJqZLbm+MOMyi2zjnhWMQuQ9Wb
+x6LA28qoMrNUZbzTwTSq9gQVNPl9+bEWgCC5nuHEft7Fm+XlZpKIc8caFpVwdynY
+K5Z2Jf7I860F2NopiERJSqVTqiUzNEHAkLFlRvy6Qk4q+k3epJKkcUpp+xc9VHs6
+d0JTZa9yYnXT7jMG2e8r+E3xd8k1hqs7MTgTYY8/g+vyKRsBADQNpGVTRzuSN/lM
+U427KKsqmalvHRnT9pHoXuLIn1d/X+FIwPSzDabpblUb01zFBd2/GIk91PfTooMs
+V0oiT8TcWgkbH7pvzfkNgtq+2GP/4MIRB1HjafBXAepbKgiyyvzqPPCL1h7W7M+n
+nX9szsHaaD5UeFPVabQZJPeCq4mHzMpwZiy+mxL2EulNF1HwUXv0NeZFqDiNqTUS
+kMpeKLms7AGPXyXtvCzsRrx9Zx6HTSLIOb1mjldYyDwOp0dyLB92ZD/aqL8FnJAo
+YJE8LEFBzJTB/7Eq1eovtjEc8kghu7Z+MrVGdbkZtPHqRRa7ZX6na9Cxi/o61Z6o
+QmJwiR60UHSAgsMsuTTFSPRWqbnyl4MZV37Npz/6AqS79o/+N/8p3xUPtkBd7zwe
+WuEyPi/flJTspZaIZAgonCvuS/da3AT7eFm4RVDMQcOeiTjF+xq/+36YHUssdPjS
+QEM99jOmvXp7t6UF+RcCOjGpxxqOl6L4ebjZB8DUr35t4R6ADfwGBPs/RKEOnC6V
+ZFAN0CSuSN56ZOushS129H9E3rGGAyJqwuGEWAc5Odg28dgGjwMTyETBN4WLmwZ3
+feIttpf6CDT/sk6hay2b33E0rbq2n3mvselBkzINh/uIfF9+GL5Yh14qSMLSw8ho
+fwMpuyDOzLPpDB1SSXjS68K6+zTvX/V8rnW8Sdk1JqEk84hG8xb+9UyfGhcY/kFP
+iwhTTqzx7HoOzNALB08MuWJR2p/hFzLF3ge0KgpXvEwdsctt+8Ay3cxXMlOqZ/RK
+PtNjBqdyu/LBJvlS2ME/+N8x18kJFU8ALI2iW8KuzoprOkWb18pu3ABJtI84KVAL
+XWlYOeyz0Merpo4dtDfySsJzCV1F4W9EXXAngHpg7bYA+WywypW3jtd3+sVbgA8V
+JYERYFQEFgisttJRXJnXUGagna2upzGQvuyEhLtOX5yksI8WXEqRE3fk1z7hrS6z
+5hexPaDnqpa7B2HfIU1oSVaGWtu40GT6+BDwjzJ5De7Ji/FkC+VQ6A1giOeK4omh
+Q0EJgf5wQzJwu0jIPMvDv1yxgo+hpxlsX3QFMEbGLi2UClHXGxG0IUO7XrfN8BYd
+sT7N0ecZzBqmvhtWpsLjObZeAZhftdVe3pVyNS3vf+ICbBijLdcUFvntPlgwcTGY
+VCKLqESnPHgpSJx0FKkocb7I6/lXPVZ+C5rhOVH4tY6mH234Jkmy5GTqrceVZrqG
+db96LriudGH/qyvgy/z7dL+rBawg5nC5ibqHZD8HolOWQtdfpvP7R0KOzAp9tnUO
+QqmyI1aQbThYZCoKM0bacgGeDzYporDLBVDrQhe3ZsvMxTrgCjWfaP3UCwk8iUiT
+p8AdvRaoFFbmTju1yDqVOjBl3gRXvqEi3pDbwq3F83TGGDx+prtUoFnbvx5vXOtW
+dgKXM/TJNV5pwN/sYTT4ElTam1HRh92Xaw4dLQjxxmTpJnk/g1YgeYnT+aiZxj36
+gNEqhIHUK1i46ljkh7D0Tt7HF0jfXyI3UHq5Y4Ff7Ch+n44b/RHCG+t3X50hUtNM
+AneBgpOuqf99DLr7xJLdz/GL3HKg5yOYXsqcawi4vuOjd7boQhCtY3lK6WS0VpBq
+kaXsozVjTYg5FsYJTWQqT2eTaWuD2wZQLOa2661g6vLn5gJj+4euiRGaFxvSVEMT
+O/0/EOUwPnX7yo83J3iNDZR+oCmxGVjrVNLssgRzVSDjaipy2glDGIE9Bk83eGg1
+wl0QijctBg4WojRD3k0EhK8ivFPfY60M9sIPsANp2r84GP68wC25AvgTtU4W7yBb
+XqFx4+ZeOAbtPeHpXbUf2cr7ZGbfnm3aPlnqNSRisoSieTbV4Swwss8ouVhlZ7ps
+aVxGYVkyUG4X/ylgbZ5yZ/Ytmq2RME3ZqywUZCWD57BoFf3SWi7NtdHzxLzMEYd9
+3a3RQxilWKfSqkzHerhqgTnHXLsZbiK3SMZmZczxmyOx3Jmpo450R/EEhvIPVa39
+L1Mc3jLbsYoWwb5dk1HUeDxCOJ6cpSRW84Ew/dhTNFAF2CxEUX07K8J9hLc4OEWo
+r1pgweo8t8DhQx+cF25+hFVDJf3T7lClEuOyXIjnr25mJYWakKzbZsP0NV9FzzW4
+/fQOp3KooLM3iS6XrJrUBVoDSpCBKFZeQbeGTgAPFAgFxaT75l+n4w==</e:CipherValue></e:CipherData></e:EncryptedData></saml:EncryptedAssertion>
+</samlp:Response>
