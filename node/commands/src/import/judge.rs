@@ -8,11 +8,13 @@ use super::super::Failure;
 use super::super::table::harmless;
 use super::claims;
 use super::directories;
+use super::duo;
 use super::old_names::today;
 use super::properties::{self, Placeholders, Property};
 use super::rules::{self, What};
 use super::sources;
 use super::transformation;
+use super::upstream;
 use super::values::{self, Keys, Mapped};
 use castor_config::{self as config, Sources};
 
@@ -20,7 +22,7 @@ use castor_config::{self as config, Sources};
 const NAME: &str = "castor.toml";
 
 /// Keys whose values are tables of their own.
-const TABLES: [&str; 2] = [directories::KEY, sources::KEY];
+const TABLES: [&str; 3] = [directories::KEY, sources::KEY, upstream::KEY];
 
 /// Keys that each node has for itself: the old server's would be wrong there.
 const OF_NODE: [&str; 2] = ["http.listen", "services.folder"];
@@ -81,8 +83,12 @@ pub(super) struct Import {
     pub(super) outcomes: Vec<Outcome>,
     /// Each key with its value and the property that it comes from.
     keys: BTreeMap<&'static str, (Value, String)>,
-    /// Directories that lack something, as text.
+    /// Directories and providers that lack something, as text.
     lacking: Vec<String>,
+    /// Decisions that no single property stands for, each at the first property of its subject.
+    questions: Vec<Outcome>,
+    /// Commands that the operator has to run.
+    pub(super) commands: Vec<String>,
 }
 
 /// Decides about every property of a file.
@@ -103,6 +109,8 @@ pub(super) fn import(all: Vec<Property>) -> Result<Import, Failure> {
         outcomes: Vec::new(),
         keys: BTreeMap::new(),
         lacking: Vec::new(),
+        questions: Vec::new(),
+        commands: Vec::new(),
     };
     for property in order {
         let outcome = judge(property, &placeholders, &mut import.keys);
@@ -127,6 +135,7 @@ pub(super) fn import(all: Vec<Property>) -> Result<Import, Failure> {
         import.keys.insert(key, (value, from));
     }
     import.public_url(&all, &placeholders);
+    import.providers(&all, &placeholders);
     import.idle_within_life();
     import.pause_within_window();
     import.changed_window(&all, &placeholders);
@@ -226,7 +235,7 @@ fn taken(new: Keys, keys: &BTreeMap<&'static str, (Value, String)>) -> Mapped {
 }
 
 /// Whether the loader accepts it; otherwise the loader's message, without the place.
-fn accepted(toml: &str) -> Result<(), String> {
+pub(super) fn accepted(toml: &str) -> Result<(), String> {
     let sources = Sources {
         // Only a name for messages: the text does not come from this file.
         file: Some(NAME.into()),
@@ -234,7 +243,7 @@ fn accepted(toml: &str) -> Result<(), String> {
         set: vec!["node.name=import".to_owned()],
         ..Default::default()
     };
-    match config::load_text(&sources, toml) {
+    match config::load_text(&sources, &duo::with_any_secret(toml)) {
         Ok(_) => Ok(()),
         Err(error) => {
             let lines = error
@@ -256,7 +265,7 @@ fn without_place(problem: &str) -> &str {
 }
 
 /// The keys as TOML, by section; `beside` returns a comment for each.
-fn written<'a>(
+pub(super) fn written<'a>(
     keys: impl Iterator<Item = (&'static str, &'a Value)>,
     beside: impl Fn(&str) -> String,
 ) -> String {
@@ -272,6 +281,16 @@ fn written<'a>(
     texts.collect()
 }
 
+/// A table that lacks something, with the reason in its first line, as a comment.
+fn as_comment(lacking: &str) -> String {
+    let text = format!("\nNot complete: {lacking}");
+    let lines = text.lines().map(|line| match line {
+        "" => "\n".to_owned(),
+        line => format!("# {line}\n"),
+    });
+    lines.collect()
+}
+
 impl Import {
     /// Whether it has any property of Apereo CAS.
     pub(super) fn is_of_cas(&self) -> bool {
@@ -282,9 +301,21 @@ impl Import {
         counting.any(Outcome::is_known)
     }
 
-    /// How many properties the operator must check.
+    /// What the operator must check, in the order of the file.
+    pub(super) fn open(&self) -> Vec<&Outcome> {
+        let mut open: Vec<&Outcome> = self.outcomes.iter().filter(|o| o.matters()).collect();
+        let is_new = |one: &&Outcome| {
+            let mut all = self.outcomes.iter();
+            !all.any(|other| other.line == one.line && other.note == one.note)
+        };
+        open.extend(self.questions.iter().filter(is_new));
+        open.sort_by_key(|outcome| outcome.line);
+        open
+    }
+
+    /// How many things the operator must check.
     pub(super) fn security_relevant(&self) -> usize {
-        self.outcomes.iter().filter(|o| o.matters()).count()
+        self.open().len()
     }
 
     /// The castor.toml, made from a file called `name`.
@@ -300,15 +331,7 @@ impl Import {
             .iter()
             .filter(|one| matches!(one.verdict, Verdict::ToCheck(_)));
         let to_check = to_check.map(|one| format!("# To check: {}\n", harmless(&one.note)));
-        let lacking = self
-            .lacking
-            .iter()
-            .flat_map(|one| ["\nNot complete: ", one.as_str()]);
-        let lacking = lacking.collect::<String>();
-        let lacking = lacking.lines().map(|line| match line {
-            "" => "\n".to_owned(),
-            line => format!("# {line}\n"),
-        });
+        let lacking = self.lacking.iter().map(|one| as_comment(one));
         format!(
             "# From {name}. Each node also needs: node.name, [cluster], [http.tls] or a local\n\
              # http.listen, http.trusted_proxies, authn.file.path.\n{}{}{}{}",
@@ -319,7 +342,7 @@ impl Import {
         )
     }
 
-    /// Directories and sources in the usual form, with one table for each.
+    /// Directories, sources and providers in the usual form, with one table for each.
     fn tables(&self) -> String {
         let texts = TABLES.iter().filter_map(|key| self.table(key));
         texts.collect()
@@ -327,6 +350,11 @@ impl Import {
 
     fn table(&self, key: &str) -> Option<String> {
         let (value, _) = self.keys.get(key)?;
+        if key == upstream::KEY {
+            let tables = value.as_array()?.iter().filter_map(Value::as_table);
+            let texts = tables.map(|table| format!("\n{}", upstream::written(table)));
+            return Some(texts.collect());
+        }
         let name = key.strip_prefix("authn.")?.to_owned();
         let authn = toml::Table::from_iter([(name, value.clone())]);
         let whole = toml::Table::from_iter([("authn".to_owned(), Value::Table(authn))]);
@@ -353,7 +381,9 @@ impl Import {
         let mut lines: Vec<String> = own.lines().map(str::to_owned).collect();
         let mut kept = Vec::new();
         for (key, (value, from)) in &self.keys {
-            if OF_NODE.contains(key) || is_there(key) {
+            // Keys of two Duos do not fit together.
+            let has_duo = key.starts_with(duo::SECTION) && is_there(duo::SECTION);
+            if OF_NODE.contains(key) || is_there(key) || has_duo {
                 kept.push(*key);
             } else if let Some(text) = self.table(key).filter(|_| TABLES.contains(key)) {
                 lines.push(text.trim_end().to_owned());
@@ -371,7 +401,13 @@ impl Import {
                 }
             }
         }
-        let text = lines.join("\n") + "\n";
+        let mut text = lines.join("\n") + "\n";
+        // The node may have such tables already, also as comments from an earlier import.
+        for header in TABLES.map(|key| format!("[[{key}]]")) {
+            let lacking = self.lacking.iter();
+            let new = lacking.filter(|one| one.contains(&header) && !own.contains(&header));
+            text.extend(new.map(|one| as_comment(one)));
+        }
         accepted(&text).map_err(|says| {
             format!("the settings do not fit into it ({says}); write them to another file with --out, and copy them by hand")
         })?;
@@ -412,6 +448,25 @@ impl Import {
             Err(why) => (Verdict::NotSupported { security: true }, why),
         };
         self.tell(name.line, (verdict, note));
+    }
+
+    /// Providers and Duo need the public URL, to which they send people back.
+    fn providers(&mut self, all: &[Property], placeholders: &Placeholders<'_>) {
+        let url = self.keys.get("http.public_url");
+        let url = url.map(|(url, _)| url.clone());
+        for (key, value) in duo::found(all, placeholders, url.as_ref(), &mut self.outcomes) {
+            let from = "cas.authn.mfa.duo".to_owned();
+            self.keys.insert(key, (value, from));
+        }
+        let url = url.as_ref().and_then(Value::as_str);
+        let found = upstream::found(all, placeholders, url, &mut self.outcomes);
+        if !found.tables.is_empty() {
+            let from = "cas.authn.pac4j".to_owned();
+            self.keys.insert(upstream::KEY, (found.tables.into(), from));
+        }
+        self.lacking.extend(found.lacking);
+        self.questions = found.questions;
+        self.commands = found.commands;
     }
 
     /// Replaces the result for the property on a line.

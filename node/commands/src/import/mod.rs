@@ -7,6 +7,8 @@
 
 mod claims;
 mod directories;
+mod duo;
+mod group;
 mod judge;
 mod old_names;
 mod properties;
@@ -15,6 +17,7 @@ mod rules;
 mod sign_in;
 mod sources;
 mod transformation;
+mod upstream;
 mod values;
 mod yaml;
 

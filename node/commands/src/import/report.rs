@@ -12,7 +12,7 @@ use castor_config::words::count_of;
 
 /// Longest name and note shown in the table, in characters.
 const NAME_SHOWN: usize = 120;
-const NOTE_SHOWN: usize = 300;
+const NOTE_SHOWN: usize = 900;
 
 /// Properties that need the same decision.
 struct Decision<'a> {
@@ -22,7 +22,7 @@ struct Decision<'a> {
 
 fn decisions(import: &Import) -> Vec<Decision<'_>> {
     let mut decisions: Vec<Decision<'_>> = Vec::new();
-    for outcome in import.outcomes.iter().filter(|outcome| outcome.matters()) {
+    for outcome in import.open() {
         // Among unknown properties, each kind is a decision of its own.
         let same = |decision: &&mut Decision<'_>| {
             decision.note == outcome.note
@@ -120,6 +120,11 @@ pub(super) fn as_text(import: &Import) -> String {
             ]
         }));
         text = format!("{}:\n\n{}", counted(decisions.len()), table(&rows));
+        for commands in &import.commands {
+            text.push_str(&format!(
+                "\nRun in bash, on the server with Apereo CAS:\n\n{commands}"
+            ));
+        }
         if import.outcomes.iter().all(Outcome::matters) {
             return text;
         }
@@ -171,6 +176,7 @@ pub(super) fn as_json(import: &Import, toml: &str) -> Value {
         "toml": toml,
         "properties": outcomes.collect::<Vec<_>>(),
         "decisions": decisions.collect::<Vec<_>>(),
+        "commands": import.commands,
         "not_supported_security": import.security_relevant(),
     })
 }

@@ -14,7 +14,12 @@ const SAML_KEYS: &str = "before applications see Castor, take over key and entit
 const OIDC: &str =
     "definitions say how each client is answered: see docs/operating/openid-connect.md";
 const OIDC_KEYS: &str = "before applications see Castor, take over the keys with `castor oidc keys import` and their file";
-const BYPASS: &str = "more people are asked than before: write a bypass into the multifactorPolicy of the definitions";
+pub(super) const BYPASS: &str = "more people are asked than before: write a bypass into the multifactorPolicy of the definitions";
+
+const BY_PROXY: &str = "let your proxy check who it is, and tell Castor the name in a header: write a table [[authn.upstream]] \
+    with header.proxies, as in docs/operating/upstream.md";
+const NO_SCRIPTS: &str = "Castor runs no scripts: delegatedAuthenticationPolicy in a definition chooses the providers, and \
+    oidc.parameters adds to requests";
 
 pub(super) const RULES: &[(&str, What)] = &[
     (
@@ -140,7 +145,7 @@ pub(super) const RULES: &[(&str, What)] = &[
     (
         "cas.authn.*",
         What::Missing(
-            "people come from directories (authn.ldap) and the users file (authn.file.path)",
+            "people come from directories (authn.ldap), the users file (authn.file.path) and other providers (authn.upstream)",
         ),
     ),
     (
@@ -149,6 +154,69 @@ pub(super) const RULES: &[(&str, What)] = &[
             "attributes come from directories, databases and files: see authn.attributes",
         ),
     ),
+    // Other providers. `upstream` reads the properties of each.
+    (
+        "cas.authn.pac4j.*",
+        What::Missing(
+            "has no counterpart: each provider is a table [[authn.upstream]], as in docs/operating/upstream.md",
+        ),
+    ),
+    (
+        "cas.authn.pac4j.core.*",
+        What::Anyway(
+            "Castor has its own order and caches for providers, and people can return to any node",
+        ),
+    ),
+    (
+        "cas.authn.pac4j.core.name",
+        What::Dropped(
+            "the handler is always called DelegatedClientAuthenticationHandler: use that name in definitions",
+        ),
+    ),
+    (
+        "cas.authn.pac4j.core.groovy-authentication-request-customizer.*",
+        What::Missing(NO_SCRIPTS),
+    ),
+    (
+        "cas.authn.pac4j.core.groovy-provider-post-processor.*",
+        What::Missing(NO_SCRIPTS),
+    ),
+    (
+        "cas.authn.pac4j.core.groovy-redirection-strategy.*",
+        What::Missing(NO_SCRIPTS),
+    ),
+    (
+        "cas.authn.pac4j.core.discovery-selection.*",
+        What::Missing(
+            "Castor chooses no provider by the domain that people type: they choose from a list, or at saml.discovery_url",
+        ),
+    ),
+    (
+        "cas.authn.pac4j.core.discovery-selection.selection-type",
+        What::AnywayIf(
+            &["", "MENU", "menu"],
+            "people choose a provider from a list, or at saml.discovery_url",
+        ),
+    ),
+    (
+        "cas.authn.pac4j.cookie.*",
+        What::Anyway("the login page shows first the provider that this browser used last"),
+    ),
+    (
+        "cas.authn.pac4j.provisioning.*",
+        What::Missing(
+            "Castor makes no accounts at a sign-in: make them before, or give the provider account = \"none\"",
+        ),
+    ),
+    (
+        "cas.authn.pac4j.profile-selection.*",
+        What::Missing(
+            "nobody chooses among several accounts: with account = \"required\", the attribute in user names one",
+        ),
+    ),
+    ("cas.authn.trusted.*", What::Missing(BY_PROXY)),
+    ("cas.authn.spnego.*", What::Missing(BY_PROXY)),
+    ("cas.authn.x509.*", What::Missing(BY_PROXY)),
     // Second factors.
     (
         "cas.authn.mfa.triggers.global.global-provider-id",
@@ -186,12 +254,23 @@ pub(super) const RULES: &[(&str, What)] = &[
         What::Map(key_host, false),
     ),
     (
+        "cas.authn.mfa.duo.*",
+        What::Missing("see docs/operating/duo.md"),
+    ),
+    (
+        "cas.authn.mfa.core.global-failure-mode",
+        What::AnywayIf(
+            &["", "CLOSED", "closed"],
+            "while Duo is down, factors.duo.failure_mode decides; it is closed by default",
+        ),
+    ),
+    (
         "cas.authn.mfa.trusted.*",
         What::Dropped("factors.remember says how long a browser is remembered"),
     ),
     (
         "cas.authn.mfa.*",
-        What::Missing("second factors are codes from apps, and security keys"),
+        What::Missing("second factors are codes from apps, security keys and Duo"),
     ),
     // SAML 2 applications.
     (
@@ -213,10 +292,10 @@ fn of_everybody(value: &str) -> Mapped {
     if kinds.peek().is_none() {
         return Ok(Vec::new());
     }
-    if kinds.any(|kind| Factor::parse(kind).is_none()) {
+    if kinds.any(|kind| Factor::parse(kind).is_none() && !kind.contains("duo")) {
         return Err(
-            "Castor has codes from apps (mfa-gauth) and security keys (mfa-webauthn); factors.demanded_of = [\"*\"] asks \
-             everybody for one"
+            "Castor has codes from apps (mfa-gauth), security keys (mfa-webauthn) and Duo (mfa-duo); \
+             factors.demanded_of = [\"*\"] asks everybody for one"
                 .to_owned(),
         );
     }

@@ -447,7 +447,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.mfa.duo[0].duo-secret-key=s3cret",
         "not supported",
         true,
-        "second factors",
+        "Duo is not taken over",
     ),
     (
         "cas.authn.mfa.triggers.global.global-provider-id=mfa-gauth,mfa-webauthn",
@@ -456,7 +456,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "factors.demanded_of = [\"*\"]",
     ),
     (
-        "cas.authn.mfa.global-provider-id=mfa-duo",
+        "cas.authn.mfa.global-provider-id=mfa-yubikey",
         "not supported",
         true,
         "security keys",

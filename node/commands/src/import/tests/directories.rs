@@ -1,8 +1,8 @@
 //! Tests of directories: nobody gets another name, and no property costs the others.
 
-use super::super::judge::{Outcome, Verdict};
+use super::super::judge::Verdict;
 use super::super::report::verdict;
-use super::{Import, import, loaded};
+use super::{Import, import, loaded, row};
 use castor_config::Directory;
 
 /// A directory in which people are searched, with more lines.
@@ -19,11 +19,6 @@ fn directories(text: &str) -> (Import, Vec<Directory>) {
     let import = import(text).unwrap_or_else(|error| panic!("{text}: {error:?}"));
     let directories = loaded(&import.toml("cas.properties")).authn.ldap.0;
     (import, directories)
-}
-
-fn row<'a>(import: &'a Import, name: &str) -> &'a Outcome {
-    let mut rows = import.outcomes.iter();
-    rows.find(|row| row.name.ends_with(name)).unwrap()
 }
 
 #[test]

@@ -2,18 +2,26 @@
 
 mod cases;
 mod directories;
+mod duo;
 mod files;
 mod syntax;
+mod upstream;
 mod verdicts;
 mod yaml;
 
-use super::judge::{self, Import};
+use super::judge::{self, Import, Outcome};
 use super::{Failure, properties};
 use castor_config::{self as config, Sources};
 
 /// Imports a text in the properties format.
 fn import(text: &str) -> Result<Import, Failure> {
     judge::import(properties::parse(text))
+}
+
+/// The result for the first property whose name ends like this.
+fn row<'a>(import: &'a Import, name: &str) -> &'a Outcome {
+    let mut rows = import.outcomes.iter();
+    rows.find(|row| row.name.ends_with(name)).unwrap()
 }
 
 /// The configuration that `castor serve` would load from it.

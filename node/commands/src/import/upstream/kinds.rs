@@ -1,0 +1,173 @@
+//! The kinds of providers that Apereo CAS has, and which of those in a file it uses.
+
+use std::collections::BTreeMap;
+
+use super::super::directories::numbered;
+use super::super::group::{Group, Rule, Rules};
+use super::super::judge::{Outcome, Verdict};
+
+/// The ready-made clients without a counterpart.
+const SOCIAL: [&str; 11] = [
+    "bitbucket",
+    "dropbox",
+    "facebook",
+    "foursquare",
+    "hiorgserver",
+    "linkedin",
+    "paypal",
+    "twitter",
+    "windowslive",
+    "wordpress",
+    "yahoo",
+];
+
+/// The kinds in one `oidc[n]`. Apereo CAS uses the first that has an id.
+const OF_OIDC: [(&str, Kind); 5] = [
+    ("azure.", Kind::Azure),
+    ("google.", Kind::Google),
+    ("keycloak.", Kind::Keycloak),
+    ("apple.", Kind::Apple),
+    ("generic.", Kind::Generic),
+];
+
+/// For the fields of a provider that is not taken over.
+pub(super) const OF_OTHERS: Rules = &[(
+    &["withstate"],
+    Rule::Only(
+        &["true"],
+        "is refused: without a state, a link can sign somebody in as the attacker. Castor always sends one",
+    ),
+)];
+
+/// A kind of provider.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Azure,
+    Google,
+    Keycloak,
+    Apple,
+    Generic,
+    /// `oidc[n]` without one of the kinds above, as older versions have it.
+    OldOidc,
+    Saml,
+    Cas,
+    GitHub,
+    /// `google` outside `oidc[n]`, which Castor asks by OpenID Connect, too.
+    GoogleOAuth,
+    Orcid,
+    OAuth,
+    /// One of [`SOCIAL`], whose position is the number of the provider.
+    Social,
+}
+
+impl Kind {
+    /// The kind, the number and the field of a canonical name below `cas.authn.pac4j.`.
+    pub(super) fn of(name: &str) -> Option<(Self, usize, &str)> {
+        let (first, rest) = name.split_at_checked(name.find(['.', '['])?)?;
+        let (number, field) = numbered(rest)?;
+        let kind = match first {
+            "oidc" => {
+                let mut all = OF_OIDC.iter();
+                let own =
+                    all.find_map(|(word, kind)| Some((*kind, number, field.strip_prefix(word)?)));
+                return own.or(Some((Self::OldOidc, number, field)));
+            }
+            "saml" => Self::Saml,
+            "cas" => Self::Cas,
+            "github" => Self::GitHub,
+            "google" => Self::GoogleOAuth,
+            "orcid" => Self::Orcid,
+            "oauth2" => Self::OAuth,
+            _ => {
+                let number = SOCIAL.iter().position(|one| *one == first)?;
+                return Some((Self::Social, number, field));
+            }
+        };
+        Some((kind, number, field))
+    }
+
+    /// What to do about a provider that the import cannot take over.
+    pub(super) fn why_not(self) -> Option<&'static str> {
+        match self {
+            Self::OAuth | Self::Social => Some(
+                "Castor speaks plain OAuth 2 with GitHub only. If the provider has OpenID Connect, write a table \
+                 [[authn.upstream]] with oidc.issuer; if not, put a broker such as Keycloak in between",
+            ),
+            Self::Apple => Some(
+                "Castor does not make the signed secret that Apple demands: put a broker such as Keycloak in between, and \
+                 write a table [[authn.upstream]] for that",
+            ),
+            Self::OldOidc => Some(
+                "is a name of an older version: write generic, azure, google or keycloak after oidc[n], and import the \
+                 file again",
+            ),
+            _ => None,
+        }
+    }
+
+    /// The name of a provider without `client-name`.
+    pub(super) fn name(self, number: usize) -> String {
+        match self {
+            Self::GitHub => "github".to_owned(),
+            Self::GoogleOAuth => "google".to_owned(),
+            Self::Orcid => "orcid".to_owned(),
+            Self::Saml => format!("saml{number}"),
+            Self::Cas => format!("cas{number}"),
+            _ => format!("oidc{number}"),
+        }
+    }
+
+    /// What names the person in Apereo CAS if no property says it.
+    pub(super) fn user(self) -> &'static str {
+        match self {
+            Self::Saml => "NameID",
+            Self::Cas => "user",
+            Self::GitHub => "id",
+            _ => "sub",
+        }
+    }
+
+    /// What stands before each user name with `typed-id-used`: the Java class of the profile.
+    pub(super) fn typed_prefix(self) -> String {
+        let class = match self {
+            Self::Azure => "oidc.profile.azuread.AzureAd",
+            Self::Google => "oidc.profile.google.GoogleOidc",
+            Self::Keycloak => "oidc.profile.keycloak.KeycloakOidc",
+            Self::Saml => "saml.profile.SAML2",
+            Self::Cas => "cas.profile.Cas",
+            Self::GitHub => "oauth.profile.github.GitHub",
+            Self::GoogleOAuth => "oauth.profile.google2.Google2",
+            Self::Orcid => "oauth.profile.orcid.Orcid",
+            _ => "oidc.profile.Oidc",
+        };
+        format!("org.pac4j.{class}Profile#")
+    }
+}
+
+/// The providers that Apereo CAS uses, each with its number. The properties of the others are reported.
+pub(super) fn used(
+    groups: BTreeMap<(Kind, usize), Group>,
+    outcomes: &mut [Outcome],
+) -> Vec<(Kind, usize, Group)> {
+    let is_oidc = |kind: Kind| OF_OIDC.iter().any(|(_, one)| *one == kind);
+    let mut used: Vec<(Kind, usize, Group)> = Vec::new();
+    for ((kind, number), group) in groups {
+        let comes_first = |(other, same, group): &(Kind, usize, Group)| {
+            is_oidc(kind) && is_oidc(*other) && *same == number && group.has("id")
+        };
+        // A field that is not there may be in the file of a profile, but an empty one is meant.
+        let needed = ["id", "loginurl", "keystorepath"];
+        let why = if group.is_off("enabled") {
+            "the provider is switched off"
+        } else if needed.iter().any(|field| group.peek(field) == Some("")) {
+            "Apereo CAS does not use this provider, because its id, login-url or keystore-path is empty"
+        } else if used.iter().any(comes_first) {
+            "Apereo CAS uses another kind of provider with this number"
+        } else {
+            used.push((kind, number, group));
+            continue;
+        };
+        group.report((Verdict::Anyway, why), outcomes);
+    }
+    used
+}
