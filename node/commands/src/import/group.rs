@@ -69,6 +69,15 @@ impl Group {
         self.fields.first().map_or(0, |field| field.line)
     }
 
+    /// Its name as written, such as `cas.authn.pac4j.saml[0]`.
+    pub(super) fn name(&self) -> String {
+        let own = self.fields.first().and_then(|field| {
+            let parts = field.name.split('.').count();
+            field.written.rsplitn(parts + 1, '.').last()
+        });
+        own.unwrap_or_default().to_owned()
+    }
+
     /// The value of a field, also an empty one, if it can be read.
     pub(super) fn peek(&self, name: &str) -> Option<&str> {
         let field = self.fields.iter().find(|field| field.name == name)?;

@@ -61,6 +61,13 @@ const NAMES: &[(&str, &str)] = &[
     ),
     ("cas.throttle", "cas.authn.throttle"),
     ("cas.authn.pm.enabled", "cas.authn.pm.core.enabled"),
+    ("cas.authn.pac4j.lazyinit", "cas.authn.pac4j.core.lazyinit"),
+    (
+        "cas.authn.pac4j.replicatesessions",
+        "cas.authn.pac4j.core.replicatesessions",
+    ),
+    ("cas.authn.pac4j.name", "cas.authn.pac4j.core.name"),
+    ("cas.authn.pac4j.order", "cas.authn.pac4j.core.order"),
     ("cas.mfa", "cas.authn.mfa"),
     ("cas.jdbc", "cas.authn.jdbc"),
     ("cas.x509", "cas.authn.x509"),

@@ -338,6 +338,7 @@ fn what_is_unsafe_or_unknown_keeps_the_provider_out() {
         ),
         (generic("principal-id-attribute=${CLAIM}"), "cannot be read"),
         (core("typed-id-used=${TYPED}"), "cannot be read"),
+        (generic("enabled=${ON}"), "cannot be read"),
         (generic(r"client-name=a\n[http]"), "control character"),
         (generic("client-name=login"), "name: must be"),
     ] {

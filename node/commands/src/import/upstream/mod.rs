@@ -69,6 +69,8 @@ struct Provider {
     table: Table,
     /// Lines for the operator to choose from, if the table is a comment.
     choices: Vec<String>,
+    /// The same as sentences for the report.
+    offer: String,
     questions: Vec<String>,
     commands: Vec<String>,
 }
@@ -142,6 +144,7 @@ impl Provider {
             group,
             table: Table::new(),
             choices: Vec::new(),
+            offer: String::new(),
             questions: Vec::new(),
             commands: Vec::new(),
         };
@@ -214,6 +217,8 @@ impl Provider {
     }
 
     fn read(&mut self, public_url: Option<&str>) {
+        // A switch that cannot be read may be off.
+        self.group.text("enabled");
         self.copy("displayname", "title");
         for field in ["autoredirecttype", "autoredirect"] {
             let value = self.group.text(field).unwrap_or_default();
@@ -347,7 +352,10 @@ impl Provider {
             found.tables.push(self.table.into());
         } else {
             let (name, why) = (&self.name, self.group.lacks.join("; "));
-            let says = format!("{name:?} is in castor.toml as a comment: {why}");
+            let says = format!(
+                "{name:?} is in castor.toml as a comment: {why}{}",
+                self.offer
+            );
             self.group.withdraw(&says);
             self.questions.insert(0, says);
             let choices = self.choices.iter().map(|line| format!("# {line}\n"));
@@ -355,8 +363,7 @@ impl Provider {
             found.lacking.push(format!("{why}\n{table}{choices}"));
         }
         self.questions.push(ATTRIBUTES.to_owned());
-        let (line, first) = (self.group.line(), self.group.fields.first());
-        let name = first.map(|field| field.written.clone()).unwrap_or_default();
+        let (line, name) = (self.group.line(), self.group.name());
         found
             .questions
             .extend(self.questions.into_iter().map(|note| Outcome {

@@ -170,15 +170,16 @@ fn offer(provider: &mut Provider, prefix: Option<&str>) {
             ("They have none, and get new names", none(&own)),
         ]),
     }
-    let mut says = "say who its people are".to_owned();
     provider.choices.push("Choose one.".to_owned());
     for (when, lines) in choices {
-        says.push_str(&format!(". {when}: {}", lines.join(", ")));
+        provider
+            .offer
+            .push_str(&format!(". {when}: {}", lines.join(", ")));
         provider.choices.push(format!("{when}:"));
         let lines = lines.iter().map(|line| format!("  {line}"));
         provider.choices.extend(lines);
     }
-    provider.lacks(says);
+    provider.lacks("say who its people are");
 }
 
 /// The table with rules for names that are right in any case, so that Castor finds its other mistakes.

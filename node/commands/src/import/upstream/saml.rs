@@ -186,7 +186,8 @@ fn path(location: &str) -> Option<String> {
 
 /// Commands for bash that ask for both passwords, and write key and certificate into `file`.
 ///
-/// Apereo CAS makes stores whose key has a password of its own. keytool reads such a key only by its alias.
+/// Apereo CAS makes stores whose key has a password of its own. In a JKS, keytool reads such a key by its alias. In a PKCS 12
+/// only OpenSSL reads it, and then fails at the certificate, which has the store's password.
 fn commands(store: &str, alias: Option<&str>, file: &str) -> String {
     let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
     let alias = alias.map_or_else(
@@ -200,10 +201,13 @@ fn commands(store: &str, alias: Option<&str>, file: &str) -> String {
   tmp=$(mktemp -d); trap 'rm -r "$tmp"' EXIT; export STORE KEY
   read -rsp 'keystore-password: ' STORE; echo; read -rsp 'private-key-password: ' KEY; echo
   alias={alias}
+  pass=pass:temporary
   keytool -importkeystore -srckeystore "$store" -srcstorepass:env STORE -srcalias "$alias" -srckeypass:env KEY \
-    -destkeystore "$tmp/key.p12" -deststoretype PKCS12 -deststorepass temporary -destkeypass temporary
-  openssl pkcs12 -in "$tmp/key.p12" -passin pass:temporary -nodes -clcerts -out "$tmp/key.pem"
-  install -D -m 600 "$tmp/key.pem" "$pem"
+    -destkeystore "$tmp/key.p12" -deststoretype PKCS12 -deststorepass temporary -destkeypass temporary \
+    || {{ echo 'Trying OpenSSL instead.'; cp "$store" "$tmp/key.p12"; pass=env:KEY; }}
+  (openssl pkcs12 -in "$tmp/key.p12" -passin $pass -nomacver -nocerts -nodes 2>/dev/null || true) | openssl pkey > "$tmp/key.pem"
+  keytool -exportcert -rfc -keystore "$store" -storepass:env STORE -alias "$alias" >> "$tmp/key.pem"
+  install -D -m 600 "$tmp/key.pem" "$pem"; echo "Wrote $pem"
 )
 "#
     )
