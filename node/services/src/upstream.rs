@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use castor_proto::ticket::{Principal, SessionOwner};
 use serde::{Deserialize, Serialize};
 
-use super::attributes;
+use super::{RegisteredService, attributes};
 
 /// The attribute of a session that began at another provider: its name, then [`Note`] as JSON.
 pub const MARK: &str = "castorUpstream";
@@ -40,6 +40,21 @@ impl UpstreamPolicy {
             (Some(_), None) => true,
             (Some(name), Some(all)) => all.iter().any(|one| one.eq_ignore_ascii_case(name)),
         }
+    }
+}
+
+impl RegisteredService {
+    /// Whether people may come from this provider, or with `None` by their password.
+    pub fn takes_way(&self, provider: Option<&str>) -> bool {
+        let has_handler = provider.is_none() || self.handlers.admit(HANDLER);
+        has_handler && self.access.takes_way(provider)
+    }
+
+    /// Whether it takes the way in which somebody has signed in. After a provider, the session has the handler of the account,
+    /// which ends it when the person leaves; rules see [`HANDLER`].
+    pub(crate) fn takes_sign_in(&self, principal: &Principal, handler: &str) -> bool {
+        let provider = provider(principal);
+        self.takes_way(provider) && (provider.is_some() || self.handlers.admit(handler))
     }
 }
 
@@ -87,11 +102,6 @@ pub fn noted(principal: &Principal) -> Option<Note> {
         .get(1)
         .and_then(|text| serde_json::from_str(text).ok());
     Some(note.unwrap_or_default())
-}
-
-/// The handler that rules see. A session has that of the account, which ends it when the person leaves.
-pub fn handler<'a>(principal: &Principal, of_session: &'a str) -> &'a str {
-    provider(principal).map_or(of_session, |_| HANDLER)
 }
 
 /// What applications learn about a sign-in at another provider; nothing after a password.

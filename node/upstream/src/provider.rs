@@ -46,7 +46,7 @@ pub struct Provider {
 }
 
 enum Speaker {
-    Oidc(Oidc),
+    Oidc(Box<Oidc>),
     GitHub(GitHub),
     Saml(Box<Saml>),
     Cas(Cas),
@@ -89,7 +89,7 @@ impl Provider {
             digest.update(blake3::hash(&bytes).as_bytes());
         }
         let speaker = match settings.protocol() {
-            Some(Protocol::Oidc(own)) => Oidc::open(own).map(Speaker::Oidc),
+            Some(Protocol::Oidc(own)) => Oidc::open(own).map(|it| Speaker::Oidc(Box::new(it))),
             Some(Protocol::GitHub(own)) => GitHub::open(own).map(Speaker::GitHub),
             Some(Protocol::Saml(own)) => Saml::open(own).map(|it| Speaker::Saml(Box::new(it))),
             Some(Protocol::Cas(own)) => Ok(Speaker::Cas(Cas(own.clone()))),

@@ -21,7 +21,8 @@ use bytes::Bytes;
 use castor_api::oidc::OidcAddresses;
 use castor_oidc::authorization::add_query;
 use castor_oidc::jwk::read_set;
-use castor_oidc::jws::{ClaimsSet, Kind, verify};
+use castor_oidc::jws::ClaimsSet;
+use castor_oidc::relying_party::{self, Expected};
 use castor_oidc::token::{at_hash, challenge};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use jiff::{SignedDuration, Timestamp};
@@ -42,7 +43,6 @@ const SCOPES: &str = "openid profile email";
 const ANSWER_TIME: Duration = Duration::from_secs(12);
 /// How far the clocks of Castor and the application may be apart.
 const AHEAD: SignedDuration = SignedDuration::from_secs(60);
-const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
 /// What is known of a person who came in.
 #[derive(Clone, Serialize)]
@@ -246,31 +246,22 @@ impl Client {
             .await
     }
 
-    /// Verifies a token of Castor for this application.
+    /// Checks a token of Castor for this application.
     async fn verify(
         &self,
         provider: &OidcAddresses,
-        token: &str,
-        kind: Kind,
+        check: impl FnOnce(&Expected<'_>) -> Result<ClaimsSet, relying_party::Error>,
     ) -> Result<ClaimsSet, SignInFailure> {
         let keys: Value = self.ask(&provider.jwks_uri, None, None).await?;
-        let keys = read_set(&keys.to_string()).map_err(refused)?;
-        let claims = verify(token, kind, &keys).map_err(refused)?;
-        if claims.text("iss").map_err(refused)? != Some(&provider.issuer) {
-            return Err(refused("the token is from another provider"));
-        }
-        if claims.audiences().map_err(refused)? != [CLIENT_ID] {
-            return Err(refused("the token is for another application"));
-        }
-        let now = self.now();
-        let time = |name| claims.time(name).map_err(refused);
-        if time("exp")?.is_none_or(|end| end + AHEAD < now) {
-            return Err(refused("the token has expired"));
-        }
-        if time("iat")?.is_none_or(|issued| issued > now + AHEAD) {
-            return Err(refused("the token is from the future"));
-        }
-        Ok(claims)
+        let expected = Expected {
+            issuer: &provider.issuer,
+            tenants: &[],
+            client_id: CLIENT_ID,
+            keys: &read_set(&keys.to_string()).map_err(refused)?,
+            now: self.now(),
+            skew: AHEAD,
+        };
+        check(&expected).map_err(refused)
     }
 
     /// What tokens say about a person. After a refresh there is no nonce.
@@ -280,13 +271,9 @@ impl Client {
         tokens: Tokens,
         nonce: Option<&str>,
     ) -> Result<Member, SignInFailure> {
-        let claims = self
-            .verify(provider, &tokens.id_token, Kind::IdToken)
-            .await?;
+        let check = |expected: &Expected<'_>| expected.id_token(&tokens.id_token, nonce);
+        let claims = self.verify(provider, check).await?;
         let text = |name| claims.text(name).map_err(refused);
-        if text("nonce")? != nonce {
-            return Err(refused("the token answers another request"));
-        }
         if text("at_hash")?.is_some_and(|hash| hash != at_hash(&tokens.access_token)) {
             return Err(refused("the two tokens do not belong together"));
         }
@@ -332,19 +319,10 @@ impl Client {
     /// Ends the sessions that a logout token means.
     async fn end(&self, token: &str) -> Result<(), SignInFailure> {
         let provider = self.provider().await?;
-        let claims = self.verify(&provider, token, Kind::LogoutToken).await?;
-        let event = claims
-            .all()
-            .get("events")
-            .and_then(|events| events.get(LOGOUT_EVENT));
-        if event.is_none() || claims.all().contains_key("nonce") {
-            return Err(refused("the token is for another purpose"));
-        }
+        let check = |expected: &Expected<'_>| expected.logout_token(token);
+        let claims = self.verify(&provider, check).await?;
         let (session, subject) = (claims.text("sid"), claims.text("sub"));
         let (session, subject) = (session.map_err(refused)?, subject.map_err(refused)?);
-        if session.is_none() && subject.is_none() {
-            return Err(refused("the token names no session"));
-        }
         self.app.sessions.remove_if(|member| match session {
             Some(session) => member.session.as_deref() == Some(session),
             None => Some(&*member.subject) == subject,

@@ -450,10 +450,7 @@ impl RegisteredService {
     pub fn access(&self, principal: &Principal, handler: &str, asking: &Asking<'_>) -> Access {
         if !self.is_open(asking) {
             Access::Closed
-        } else if self.handlers.admit(upstream::handler(principal, handler))
-            && self.access.takes_way(upstream::provider(principal))
-            && self.access.admits(principal, asking)
-        {
+        } else if self.takes_sign_in(principal, handler) && self.access.admits(principal, asking) {
             Access::Granted
         } else {
             Access::Refused
@@ -468,12 +465,6 @@ impl RegisteredService {
             && self.takes_way(upstream::provider(session.principal))
             && self.access.sso_enabled()
             && self.participation.accepts(session)
-    }
-
-    /// Whether people may come from this provider, or with `None` by their password.
-    pub fn takes_way(&self, provider: Option<&str>) -> bool {
-        let has_handler = provider.is_none() || self.handlers.admit(upstream::HANDLER);
-        has_handler && self.access.takes_way(provider)
     }
 
     /// Whether matching a URL may need many steps.

@@ -240,6 +240,8 @@ pub(super) fn full_new_password() -> NewPasswordPage {
 
 pub(super) fn full_login() -> LoginPage {
     LoginPage {
+        ways: Vec::new(),
+        without_password: false,
         execution: "AAAA_-sample".into(),
         action: "login?service=x".into(),
         service: Some(full_service()),
