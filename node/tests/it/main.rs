@@ -16,4 +16,5 @@ mod oidc;
 mod protocol;
 mod routes;
 mod saml;
+mod upstream;
 mod util;
