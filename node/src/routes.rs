@@ -68,6 +68,7 @@ pub fn router(sso: &Arc<Sso>, metrics: RequestMetrics, others: Router, probes: R
         router = router.route(prefix, get(home.clone()));
     }
     let router = router
+        .route(&at(castor_web::paths::DUO), once(get(login::duo::answer)))
         .route(&at("/"), get(home))
         .fallback(not_found)
         .with_state(Arc::clone(sso))

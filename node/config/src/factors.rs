@@ -4,6 +4,7 @@ use castor_proto::ids::NodeName;
 use castor_proto::ticket::Principal;
 
 use super::console::Operator;
+use super::duo::FactorsDuo;
 use super::notice::Moment;
 use super::schema::{Reader, section};
 use super::types::{Cidr, Period, PublicUrl, SignInProtocol};
@@ -54,6 +55,10 @@ section! {
         /// need no new factor: nobody is there who could show it.
         counts_for: Period = "12h" in "1s"..="365d", Shared;
     }
+    sections {
+        /// Duo.
+        duo: FactorsDuo,
+    }
 }
 
 /// Whether keys for a domain work at a host. A name without a dot above it, such as `org`, belongs to nobody.
@@ -80,7 +85,8 @@ impl Factors {
 
     /// Takes the factors out of the attributes of a session.
     pub fn forget(attributes: &mut Vec<(String, Vec<String>)>) {
-        attributes.retain(|(name, _)| name != Self::CONTEXT && name != Self::REMEMBERED);
+        let marks = [Self::CONTEXT, Self::REMEMBERED, FactorsDuo::EXCUSED];
+        attributes.retain(|(name, _)| !marks.contains(&name.as_str()));
     }
 
     /// Notes values that do not fit together.
@@ -90,6 +96,7 @@ impl Factors {
         nobody_votes: bool,
         public_url: Option<&PublicUrl>,
     ) {
+        self.duo.check(reader, public_url);
         if self.voters.len() > VOTERS_MAX {
             let says = format!(
                 "names {} nodes; {VOTERS_MAX} are the most",

@@ -304,6 +304,16 @@ macro_rules! words {
 }
 
 words! {
+    /// What happens while Duo does not answer.
+    pub enum DuoFailureMode expected "\"closed\" or \"open\"" {
+        /// Nobody gets in who needs Duo.
+        Closed = "closed",
+        /// The password is enough.
+        Open = "open",
+    }
+}
+
+words! {
     /// The `SameSite` attribute of Castor's cookies.
     pub enum SameSite expected "one of \"none\", \"lax\", \"strict\"" {
         /// Sent with every request, also from a frame in another site.

@@ -133,6 +133,19 @@ pub fn verify(token: &str, kind: Kind, keys: &[Jwk]) -> Result<ClaimsSet, Error>
     Ok(token.claims)
 }
 
+/// Verifies that a shared secret signed a token. Only Duo signs like this.
+pub(crate) fn verify_hs512(token: &str, key: &aws_lc_rs::hmac::Key) -> Result<ClaimsSet, Error> {
+    let token = Token::read(token)?;
+    if token.header.crit.is_some() {
+        return Err(Error::Critical);
+    }
+    let is_signed = aws_lc_rs::hmac::verify(key, token.signed.as_bytes(), &token.signature).is_ok();
+    match is_signed && token.header.alg == "HS512" {
+        true => Ok(token.claims),
+        false => Err(Error::Signature),
+    }
+}
+
 /// A token that is not verified.
 pub(crate) struct Token<'a> {
     header: Header,

@@ -6,6 +6,7 @@
 //! - [`client_authentication`], [`token`]: what the application itself sends, and gets
 //! - [`device`]: codes for devices on which nobody can sign in
 //! - [`discovery`]: how a provider describes itself
+//! - [`duo`]: Duo's Universal Prompt
 //!
 //! Nothing here opens a connection, reads a clock or stores anything: times, random texts and expected values are
 //! arguments. So the caller must see to it that a code or an assertion is accepted once. No input from outside panics, and
@@ -16,6 +17,7 @@ pub mod claims;
 pub mod client_authentication;
 pub mod device;
 pub mod discovery;
+pub mod duo;
 pub mod jwk;
 pub mod jws;
 mod parameters;

@@ -6,6 +6,7 @@ use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
 
 use super::attributes;
+use super::duo::DuoPolicy;
 use super::factors::{CONTEXT, Factor, is_remembered, values};
 use super::pattern::Pattern;
 use castor_config as config;
@@ -135,6 +136,10 @@ pub struct FactorPolicy {
     pub of_owners: bool,
     /// The application asks for one of these in its request. No definition can say this.
     pub requested: Vec<Factor>,
+    /// The application is told that a factor was shown: see [`FactorPolicy::insisting`].
+    pub insists: bool,
+    /// What concerns Duo.
+    pub duo: DuoPolicy,
 }
 
 /// Selects people by their attributes.
@@ -169,6 +174,7 @@ impl FactorPolicy {
     pub fn insisting(mut self, on: &[Factor]) -> Self {
         self.requested = narrowed(self.requested, on);
         self.no_remembered = true;
+        self.insists = true;
         self
     }
 
@@ -229,7 +235,11 @@ fn narrowed(first: Vec<Factor>, second: &[Factor]) -> Vec<Factor> {
 /// Whether a session satisfies a demand.
 pub fn is_satisfied(principal: &Principal, wanted: &[Factor], policy: &FactorPolicy) -> bool {
     let shown = values(principal, CONTEXT);
-    let has = |factor: &Factor| shown.iter().any(|id| id == factor.id());
+    let is_shown = |id: &str| shown.iter().any(|one| one == id);
+    let has = |factor: &Factor| match factor {
+        Factor::Duo if !policy.duo.ids.is_empty() => policy.duo.ids.iter().any(|id| is_shown(id)),
+        _ => is_shown(factor.id()),
+    };
     let is_good = wanted.iter().any(has) && !(policy.no_remembered && is_remembered(principal));
     wanted.is_empty() || is_good
 }

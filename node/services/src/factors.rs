@@ -6,6 +6,7 @@
 use castor_proto::ticket::Principal;
 
 use super::attributes::{self, Attributes};
+use super::duo::EXCUSED;
 use super::upstream;
 
 /// The attribute that has the ids of the factors.
@@ -22,7 +23,7 @@ pub const DAY_PASS: &str = "castorDayPass";
 /// What the audit log has in place of a factor if the pass for a day stood for it.
 pub const BY_DAY_PASS: &str = "mfa-gauth, by a pass for a day";
 
-const MARKS: [&str; 4] = [CONTEXT, BYPASSED, REMEMBERED, DAY_PASS];
+const MARKS: [&str; 5] = [CONTEXT, BYPASSED, REMEMBERED, DAY_PASS, EXCUSED];
 
 /// A kind of second factor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +32,8 @@ pub enum Factor {
     Key,
     /// A code from an app.
     Code,
+    /// Duo's Universal Prompt. Duo keeps what people have registered.
+    Duo,
 }
 
 /// What a kind of second factor is called. Others know these words, so they stay.
@@ -54,7 +57,9 @@ pub struct Names {
 
 impl Factor {
     /// All, the safest first.
-    pub const ALL: [Self; 2] = [Self::Key, Self::Code];
+    pub const ALL: [Self; 3] = [Self::Key, Self::Code, Self::Duo];
+    /// Those that people register at Castor.
+    pub const OWN: [Self; 2] = [Self::Key, Self::Code];
 
     /// What it is called.
     pub fn names(self) -> &'static Names {
@@ -77,6 +82,15 @@ impl Factor {
                 thing: "app",
                 things: "apps",
                 recorded: "an app that shows codes",
+            },
+            Self::Duo => &Names {
+                id: castor_config::FactorsDuo::ID,
+                older: &[],
+                shown: "duo",
+                field: "duo",
+                thing: "duo",
+                things: "duo",
+                recorded: "Duo",
             },
         }
     }
@@ -121,7 +135,8 @@ fn is_mark(name: &str) -> bool {
 /// Notes among the attributes of a session which factor was shown.
 pub fn note(principal: &mut Principal, factor: &str, is_remembered: bool) {
     let attributes = &mut principal.attributes;
-    attributes.retain(|(name, _)| ![CONTEXT, REMEMBERED, DAY_PASS].contains(&name.as_str()));
+    let outdated = [CONTEXT, REMEMBERED, DAY_PASS, EXCUSED];
+    attributes.retain(|(name, _)| !outdated.contains(&name.as_str()));
     attributes.push((CONTEXT.to_owned(), vec![factor.to_owned()]));
     if is_remembered {
         attributes.push((REMEMBERED.to_owned(), vec!["true".to_owned()]));
@@ -139,7 +154,12 @@ pub fn note_day_pass(principal: &mut Principal, factor: &str, end: u64) {
 pub fn marks(attributes: &[(String, Vec<String>)]) -> impl Iterator<Item = &(String, Vec<String>)> {
     attributes
         .iter()
-        .filter(|(name, _)| is_mark(name) && name != DAY_PASS)
+        .filter(|(name, _)| is_mark(name) && !is_hidden(name))
+}
+
+/// Whether an attribute is a mark that no application gets.
+pub fn is_hidden(name: &str) -> bool {
+    name == DAY_PASS || name == EXCUSED
 }
 
 /// The attributes of a person without those that only a sign-in may set.

@@ -25,6 +25,7 @@ pub mod contexts;
 pub mod copies;
 pub mod definition;
 pub mod dots;
+pub mod duo;
 pub mod factor_policy;
 pub mod factors;
 pub mod file;

@@ -12,7 +12,8 @@ use http::HeaderMap;
 use super::RegisteredService;
 use super::access::{Access, Asking};
 use super::definition::{Protocol, Standing};
-use super::factor_policy::{Demand, Entry, general};
+use super::factor_policy::{Demand, Entry, Why, general};
+use super::factors::Factor;
 use super::registry::{Snapshot, Uncovered};
 use super::release::{AttributeRelease, Choice, Condition, Released};
 use castor_api::saml::{NameId, SamlTrial};
@@ -266,7 +267,11 @@ fn factor_needed(
         protocol: service.sign_in_protocol(),
     };
     let rule = general(&user.factors, principal, &entry);
-    service.factors.judge(principal, rule)
+    let mut demand = service.factors.judge(principal, rule);
+    if demand.why != Why::Definition && !user.factors.duo.is_set_up() {
+        demand.wanted.retain(|factor| *factor != Factor::Duo);
+    }
+    demand
 }
 
 /// Why a person is refused at an application, for a request without headers.

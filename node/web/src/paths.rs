@@ -2,6 +2,8 @@
 
 /// Signing in.
 pub const LOGIN: &str = "/login";
+/// Where Duo sends people back to.
+pub const DUO: &str = "/duo";
 /// Signing out.
 pub const LOGOUT: &str = "/logout";
 /// CAS 1 validation.

@@ -15,7 +15,7 @@ const TEMPLATES_MAX: usize = 64;
 /// Most instructions of one page; the built-in pages need a few hundred.
 const FUEL: u64 = 100_000;
 
-const BUILT_IN: [(&str, &str); 18] = [
+const BUILT_IN: [(&str, &str); 19] = [
     ("base.html", include_str!("../templates/base.html")),
     ("facts.html", include_str!("../templates/facts.html")),
     ("login.html", include_str!("../templates/login.html")),
@@ -29,6 +29,7 @@ const BUILT_IN: [(&str, &str); 18] = [
     ),
     ("device.html", include_str!("../templates/device.html")),
     ("sign_out.html", include_str!("../templates/sign_out.html")),
+    ("duo.html", include_str!("../templates/duo.html")),
     ("factor.html", include_str!("../templates/factor.html")),
     (
         "factor_notice.html",

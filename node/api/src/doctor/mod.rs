@@ -2,6 +2,7 @@
 //!
 //! [`picture`] has what nodes tell; [`nodes`] and [`hosts`] judge it. There is no secret and no personal data in it.
 
+mod duo;
 mod finding;
 mod hosts;
 mod nodes;
@@ -27,6 +28,7 @@ pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
         ("definitions, settings and users", nodes::alike(picture)),
         ("stored definitions and settings", nodes::documents(picture)),
         ("one-time codes", nodes::voters(picture)),
+        ("Duo", duo::state(picture)),
         ("OpenID Connect", nodes::provider(picture)),
         (
             "programs without a second factor",

@@ -156,6 +156,10 @@ pub struct Picture {
     pub oidc_provider: OidcProvider,
     /// Whether the settings say that the institution is in a federation.
     pub in_federation: bool,
+    /// The names of applications that accept only Duo, where it is not set up.
+    pub without_duo: Vec<String>,
+    /// Why the health check of Duo has failed at the asked node.
+    pub duo_failure: Option<String>,
     pub certificates: Vec<Certificates>,
     pub settings: Settings,
     pub log_folder: PathBuf,

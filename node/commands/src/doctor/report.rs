@@ -10,7 +10,7 @@ use castor_config::words::count_of;
 pub(super) const PAGE: &str = "docs/operating/doctor.md";
 
 /// Every finding that there is. A code never changes its meaning, because people accept findings by it.
-pub(super) const CODES: [&str; 36] = [
+pub(super) const CODES: [&str; 37] = [
     "certificate-ends",
     "client-address",
     "clock-offset",
@@ -18,6 +18,7 @@ pub(super) const CODES: [&str; 36] = [
     "definitions-differ",
     "disk-space",
     "documents-differ",
+    "duo",
     "federation-categories",
     "federation-copy",
     "federation-key",

@@ -12,13 +12,15 @@ use zeroize::Zeroizing;
 
 use super::SignedInRequest;
 use castor_ops::audit::Action;
-use castor_services::factors::Factor;
+use castor_services::factors::{Factor, is_shown};
+use castor_sso::cas::sites::ACCOUNT;
 use castor_sso::factors::kinds::{self, Answer, Asking, Seed};
 use castor_sso::factors::record::NotAdded;
 use castor_sso::factors::{Record, Shown};
 use castor_sso::mail::What;
-use castor_web::client_ip;
 use castor_web::pages::ErrorKind;
+use castor_web::paths::LOGIN;
+use castor_web::{client_ip, form};
 
 /// The end of the place that registers a thing.
 pub(super) const CONFIRM: &str = "-confirm";
@@ -27,7 +29,16 @@ impl SignedInRequest {
     /// What somebody has who can add a thing from here; the refusal is the answer.
     fn may_add(&self, factor: Factor) -> Result<Record, Box<Response>> {
         let record = self.record()?;
-        if !record.is_guarded() && !self.context().may_set_up() {
+        let context = self.context();
+        if !record.is_guarded() && context.has_duo() {
+            // *Security*: a first factor that is set up with the password alone would get round Duo.
+            if !is_shown(&self.session.tgt.principal) {
+                let (prefix, service) = (context.sso.prefix(), form::encode(ACCOUNT.service));
+                let duo = Factor::Duo.id();
+                let login = format!("{prefix}{LOGIN}?service={service}&authn_method={duo}");
+                return Err(Box::new(context.redirect(&login)));
+            }
+        } else if !record.is_guarded() && !context.may_set_up() {
             return Err(Box::new(self.refused("", "account_not_here", &[])));
         }
         if record.is_full(factor) {

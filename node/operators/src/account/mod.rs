@@ -81,7 +81,7 @@ impl Account {
     /// # Errors
     /// A built-in template or text is wrong, which the tests rule out.
     pub fn new(sso: Arc<Sso>, admin: Admin) -> Result<Self, WebError> {
-        let kinds = Factor::ALL.map(|factor| kinds::of(factor).account_page());
+        let kinds = Factor::OWN.map(|factor| kinds::of(factor).account_page());
         let pages: Vec<_> = kinds.into_iter().chain([(TEMPLATES, TEXTS)]).collect();
         let look = Arc::new(Look::new(&pages)?);
         Ok(Self { sso, admin, look })
@@ -90,7 +90,7 @@ impl Account {
     /// The routes, for the listener of browsers.
     pub fn router(&self) -> Router {
         let mut router = Router::new();
-        for factor in Factor::ALL {
+        for factor in Factor::OWN {
             let place = self.at(&format!("/{}", factor.names().thing));
             let confirm = format!("{place}{}", add::CONFIRM);
             router = router
@@ -226,7 +226,7 @@ mod tests {
         };
         let [english, german] = TEXTS.map(keys);
         assert_eq!(english, german);
-        for factor in Factor::ALL {
+        for factor in Factor::OWN {
             let [english, german] = kinds::of(factor).account_page().1.map(keys);
             assert_eq!(english, german);
             let thing = factor.names().thing;

@@ -16,7 +16,7 @@ pub(super) struct Demand {
 impl Demand {
     /// The factor that alone is enough, if no other one is.
     pub(super) fn only(&self) -> Option<Factor> {
-        let all = Factor::ALL.into_iter();
+        let all = Factor::OWN.into_iter();
         let mut wanted = all.filter(|factor| self.wanted.contains(factor));
         wanted.next().filter(|_| wanted.next().is_none())
     }
@@ -33,18 +33,24 @@ impl SignedInRequest {
         let tgt = &self.session.tgt;
         let sso = &self.site.sso;
         let mut demands = Vec::new();
-        if sso.config.load().factors.is_demanded_of(&tgt.principal) {
+        // Nobody needs a factor of their own where Duo does as well.
+        let has_duo = self.context().has_duo();
+        if !has_duo && sso.config.load().factors.is_demanded_of(&tgt.principal) {
             demands.push(Demand {
                 by: None,
-                wanted: Factor::ALL.to_vec(),
+                wanted: Factor::OWN.to_vec(),
             });
         }
         let (snapshot, context) = (sso.services.snapshot(), self.context());
         let asking = context.asking();
         for service in snapshot.iter() {
-            let wanted = service.factors.wanted(&tgt.principal, false);
+            let mut wanted = service.factors.wanted(&tgt.principal, false);
+            if has_duo && wanted.contains(&Factor::Duo) {
+                continue;
+            }
+            wanted.retain(|factor| *factor != Factor::Duo);
             let is_same = |demand: &Demand| {
-                let mut all = Factor::ALL.iter();
+                let mut all = Factor::OWN.iter();
                 all.all(|factor| demand.wanted.contains(factor) == wanted.contains(factor))
             };
             if service.standing == Standing::Good

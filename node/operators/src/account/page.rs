@@ -67,7 +67,7 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
             demands => demands.iter().map(asks).collect::<Vec<_>>(),
             frozen => !factors.can_change(),
             // What most people choose comes first.
-            kinds => Factor::ALL.iter().rev().map(|factor| kind(&request, &record, &demands, *factor)).collect::<Vec<_>>(),
+            kinds => Factor::OWN.iter().rev().map(|factor| kind(&request, &record, &demands, *factor)).collect::<Vec<_>>(),
             ..of_record(&request, &record),
         },
     )

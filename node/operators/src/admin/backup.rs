@@ -146,7 +146,7 @@ fn marked(id: &Id, plain: &str) -> String {
     let record = serde_json::from_str::<Record>(plain);
     let record = record.ok().filter(|_| id.kind == SECOND_FACTOR);
     let things = record.iter().flat_map(|record| {
-        let things = Factor::ALL.into_iter();
+        let things = Factor::OWN.into_iter();
         things.flat_map(|factor| kinds::of(factor).things(record))
     });
     let ids: Vec<&str> = things.map(|thing| thing.id).collect();
@@ -218,7 +218,7 @@ fn second_factors(id: &Id, plain: &str) -> String {
     let Ok(record) = serde_json::from_str::<Record>(plain) else {
         return unread();
     };
-    let things = Factor::ALL.into_iter();
+    let things = Factor::OWN.into_iter();
     let things = things.flat_map(|factor| kinds::of(factor).things(&record));
     let names: Vec<&str> = things.map(|thing| thing.name).collect();
     match names.as_slice() {

@@ -114,7 +114,7 @@ async fn list(request: SignedInRequest) -> Response {
 fn row(request: &SignedInRequest, record: &Record) -> Value {
     let now = request.site.sso.tickets.date_now();
     // What most people have comes first.
-    let factors = Factor::ALL.into_iter().rev().flat_map(|factor| {
+    let factors = Factor::OWN.into_iter().rev().flat_map(|factor| {
         let things = kinds::of(factor).things(record).into_iter();
         things.map(move |one| {
             let mut apps = record.apps.iter();
@@ -307,7 +307,7 @@ mod tests {
         ];
         for (own, applications) in std::iter::zip(PAGE.texts, applications) {
             let texts: toml::Table = format!("{own}\n{applications}").parse().unwrap();
-            for factor in Factor::ALL {
+            for factor in Factor::OWN {
                 let kind = factor.names().shown;
                 for key in [
                     format!("factors_{kind}"),

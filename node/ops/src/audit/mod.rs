@@ -86,6 +86,8 @@ actions! {
     SecondFactorShown = "MFA_SUCCESS",
     /// A second factor was wrong, or there is none.
     SecondFactorFailed = "MFA_FAILED",
+    /// Somebody got in without Duo, because it did not answer.
+    SecondFactorBypassed = "MFA_BYPASSED",
     /// A security key may have a copy.
     SecurityKeyCopied = "MFA_KEY_COPIED",
     /// A second factor was registered.

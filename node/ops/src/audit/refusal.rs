@@ -94,6 +94,18 @@ reasons! {
     FactorNotNow = "second_factor_not_checked":
         "The code could not be checked just then, and may have been right. For about a minute after a start the nodes cannot \
          check codes. Let the person try again; if it stays, an administrator should run `castor doctor`.",
+    DuoDenied = "duo_denied":
+        "Duo has not confirmed the person: they declined, or a policy at Duo refuses them. Duo's Admin Panel says why.",
+    DuoDown = "duo_down":
+        "Duo did not answer. Let the person try again; if it stays, an administrator should run `castor doctor`.",
+    DuoBroken = "duo_failed":
+        "Duo did not take Castor's request, or its answer did not fit. Let the person try again; if it stays, an \
+         administrator should run `castor doctor`.",
+    DuoNameless = "duo_no_name":
+        "The person lacks the attribute in factors.duo.user_attribute, or its source did not answer. So Duo cannot be asked.",
+    DuoMissing = "duo_not_set_up":
+        "The application accepts only Duo, which is not set up. An administrator has to fill in [factors.duo] on every \
+         node, or choose another factor for the application.",
     NoFactor = "no_second_factor":
         "The application wants a second factor that the person does not have. Let them set one up where \
          factors.setup_networks allows it, or give them a pass with `castor factors reset --force NAME`.",

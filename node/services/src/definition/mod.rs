@@ -416,6 +416,7 @@ impl RegisteredService {
     /// What this service learns about a principal; `service` is its URL without `;jsessionid`, or its entity id. `None` when the
     /// definition cannot make a user name for this principal; treat it as a refusal.
     pub fn release(&self, principal: &Principal, service: &str) -> Option<Released> {
+        let principal = &self.factors.duo.shown_to(self.id, principal);
         self.release
             .to(principal, &self.username, (service, self.key()), None)
     }

@@ -1,11 +1,13 @@
 //! Keys that demand a certain way to sign in, or a feature that Castor does not have. The latter are refused when
 //! ignoring them would admit people or release attributes by mistake; otherwise they lead to a warning.
 
+use super::super::duo::FailureMode;
 use super::super::factor_policy::{FactorPolicy, Trigger};
 use super::super::factors::Factor;
 use super::super::handlers::Handlers;
 use super::super::pattern::{Extent, Pattern};
 use super::reader::{Fields, Unknown};
+use castor_config::FactorsDuo;
 
 /// Refuses such keys or warns of them; returns the handlers that are demanded.
 pub(super) fn read(fields: &mut Fields<'_, '_>) -> Handlers {
@@ -95,10 +97,16 @@ pub(super) fn factors(fields: &mut Fields<'_, '_>) -> FactorPolicy {
     let ids = policy.texts("multifactorAuthenticationProviders");
     for id in ids.unwrap_or_default() {
         match Factor::parse(&id) {
+            _ if FactorsDuo::can_be_id(&id) => {
+                if wanted.duo.ids.is_empty() {
+                    wanted.factors.push(Factor::Duo);
+                }
+                wanted.duo.ids.push(id);
+            }
             Some(factor) => wanted.factors.push(factor),
             None => {
                 let says = format!(
-                    "{id} is not there; Castor has mfa-gauth (codes of an app) and mfa-webauthn (security keys)"
+                    "{id} is not there; Castor has mfa-gauth (codes of an app), mfa-webauthn (security keys) and mfa-duo"
                 );
                 policy.error_at("multifactorAuthenticationProviders", &says);
             }
@@ -123,13 +131,7 @@ pub(super) fn factors(fields: &mut Fields<'_, '_>) -> FactorPolicy {
     wanted.force = policy.flag("forceExecution", false);
     // A remembered browser is asked for nothing, and this definition wants people to be asked each time.
     wanted.no_remembered = policy.flag("bypassTrustedDeviceEnabled", false) || wanted.force;
-    let on_failure = policy.text("failureMode").unwrap_or_default();
-    if ["OPEN", "PHANTOM", "NONE"].contains(&on_failure.to_uppercase().as_str()) {
-        policy.warn_at(
-            "failureMode",
-            "has no effect: nobody gets in while no factor can be checked",
-        );
-    }
+    wanted.duo.failure_mode = failure_mode(&mut policy, &wanted.factors);
     policy.warn_if_set(
         "bypassForRequestIpAddress",
         "has no effect: people are asked from every address",
@@ -137,6 +139,29 @@ pub(super) fn factors(fields: &mut Fields<'_, '_>) -> FactorPolicy {
     policy.refuse_if_set("script", "is not supported; select people by an attribute");
     policy.finish(Unknown::Refuse);
     wanted
+}
+
+/// What happens while Duo does not answer. A definition without factors gets Duo from the rule for all applications.
+fn failure_mode(policy: &mut Fields<'_, '_>, factors: &[Factor]) -> Option<FailureMode> {
+    const KEY: &str = "failureMode";
+    let mode = match policy.text(KEY)?.to_uppercase().as_str() {
+        "" | "UNDEFINED" | "NOT_SET" => return None,
+        "CLOSED" => return Some(FailureMode::Closed),
+        "OPEN" => FailureMode::Open,
+        "PHANTOM" => FailureMode::Phantom,
+        "NONE" => FailureMode::Unchecked,
+        _ => {
+            let says = "is taken for CLOSED; write CLOSED, OPEN, PHANTOM, NONE or UNDEFINED";
+            policy.warn_at(KEY, says);
+            return Some(FailureMode::Closed);
+        }
+    };
+    if !factors.contains(&Factor::Duo) {
+        let says =
+            "has no effect but on Duo: nobody gets in while codes and keys cannot be checked";
+        policy.warn_at(KEY, says);
+    }
+    Some(mode)
 }
 
 /// Two keys that only count together: names of attributes, and what a value must contain.

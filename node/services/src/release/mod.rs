@@ -23,7 +23,7 @@ pub use provider::{CATEGORY, Condition, Provider};
 pub use username::{Encoding, PersistentId, UsernameCase, UsernameProvider, UsernameSource};
 
 use super::attributes::{self, Attributes};
-use super::factors::{self, DAY_PASS};
+use super::factors::{self, is_hidden};
 use super::key::EncryptingKey;
 use super::official::{is_same, official, plain};
 use super::oidc::ScopeClaims;
@@ -440,7 +440,7 @@ impl AttributeRelease {
             let more = policy.apply(&available, asked, &mut decided);
             self.merging.merge(&mut released, more);
         }
-        released.retain(|(name, _)| name != DAY_PASS && !self.reserved.contains(&name.as_str()));
+        released.retain(|(name, _)| !is_hidden(name) && !self.reserved.contains(&name.as_str()));
         (released, decided)
     }
 

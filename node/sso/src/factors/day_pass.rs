@@ -69,7 +69,7 @@ fn place_of_pass(person: &str) -> Id {
 }
 
 fn things(record: &Record) -> Vec<String> {
-    let all = Factor::ALL.into_iter();
+    let all = Factor::OWN.into_iter();
     let all = all.flat_map(|factor| kinds::of(factor).things(record));
     all.map(|thing| thing.id.to_owned()).collect()
 }

@@ -37,6 +37,45 @@ impl Met {
     }
 }
 
+/// A step of a sign-in with Duo.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DuoOutcome {
+    /// The browser goes to Duo.
+    Sent,
+    /// Duo has confirmed the person.
+    Allowed,
+    /// Duo or the person said no.
+    Denied,
+    /// Duo did not answer, and the person was not let in.
+    Down,
+    /// Duo did not answer, and the failure mode let the person in.
+    Bypassed,
+    /// Duo could not be asked, did not take the request, or its answer did not count.
+    Failed,
+}
+
+impl DuoOutcome {
+    const ALL: [Self; 6] = [
+        Self::Sent,
+        Self::Allowed,
+        Self::Denied,
+        Self::Down,
+        Self::Bypassed,
+        Self::Failed,
+    ];
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Sent => "sent",
+            Self::Allowed => "allowed",
+            Self::Denied => "denied",
+            Self::Down => "down",
+            Self::Bypassed => "bypassed",
+            Self::Failed => "failed",
+        }
+    }
+}
+
 /// All outcomes of a check.
 const OUTCOMES: [&str; 6] = ["right", "wrong", "clock", "throttled", "off", "undecided"];
 
@@ -58,6 +97,7 @@ pub(super) struct Counters {
     checks: IntCounterVec,
     registered: IntCounterVec,
     changes: IntCounterVec,
+    duo: IntCounterVec,
 }
 
 impl Counters {
@@ -88,12 +128,20 @@ impl Counters {
                 "Changes of what is stored about second factors, by result.",
                 &["outcome"],
             )?,
+            duo: counter(
+                "castor_factors_duo_total",
+                "Steps of sign-ins with Duo, by result.",
+                &["outcome"],
+            )?,
         };
         // A counter that begins with its first event has no rate for it.
         for met in Met::ALL {
             counters.asked.with_label_values(&[met.as_str()]);
         }
-        let factors = Factor::ALL.map(|factor| factor.names().shown);
+        for outcome in DuoOutcome::ALL {
+            counters.duo.with_label_values(&[outcome.as_str()]);
+        }
+        let factors = Factor::OWN.map(|factor| factor.names().shown);
         for what in factors.into_iter().chain([RECOVERY, PASS, DAY_PASS]) {
             for outcome in OUTCOMES {
                 counters.checks.with_label_values(&[what, outcome]);
@@ -110,6 +158,10 @@ impl Counters {
 
     pub(super) fn met(&self, met: Met) {
         self.asked.with_label_values(&[met.as_str()]).inc();
+    }
+
+    pub(super) fn duo(&self, outcome: DuoOutcome) {
+        self.duo.with_label_values(&[outcome.as_str()]).inc();
     }
 
     pub(super) fn checked(&self, what: &str, shown: Shown) {

@@ -42,7 +42,8 @@ use castor_cluster::documents::{ChangeRefusal, Documents, SECOND_FACTOR};
 use castor_cluster::tickets::Tickets;
 use castor_config::clock::Rng;
 use castor_services::factors::Factor;
-use metrics::{Counters, Met};
+use kinds::duo::calls::HealthChecks;
+use metrics::{Counters, DuoOutcome, Met};
 use owners::{BINDING_MAX, Renumbered};
 
 pub use owners::source_of;
@@ -61,6 +62,7 @@ pub struct Factors {
     renumbered: Renumbered,
     /// Turns of those whose owners are being noted.
     binding: Arc<Semaphore>,
+    duo_checks: Arc<HealthChecks>,
 }
 
 /// Why nothing can be said about a person's factors.
@@ -126,12 +128,18 @@ impl Factors {
             mail: None,
             renumbered: Renumbered::default(),
             binding: Arc::new(Semaphore::new(BINDING_MAX)),
+            duo_checks: Arc::default(),
         })
     }
 
     /// Counts what a person meets at a sign-in.
     pub fn count_met(&self, met: Met) {
         self.counters.met(met);
+    }
+
+    /// Counts a step of a sign-in with Duo.
+    pub fn count_duo(&self, outcome: DuoOutcome) {
+        self.counters.duo(outcome);
     }
 
     /// Counts what somebody has shown, and what became of it.
@@ -193,7 +201,7 @@ impl Factors {
                 person.clone_into(&mut record.person);
             }
             let number =
-                |record: &Record| Factor::ALL.map(|one| kinds::of(one).things(record).len());
+                |record: &Record| Factor::OWN.map(|one| kinds::of(one).things(record).len());
             let before = number(record);
             let done = revise(record)?;
             Ok((done, before, number(record)))
@@ -201,7 +209,7 @@ impl Factors {
         let empty = || Record::of(person);
         let revised = self.revise_kept(place(person), by, empty, named).await?;
         Ok(revised.map(|(done, before, after)| {
-            for ((factor, before), after) in Factor::ALL.iter().zip(before).zip(after) {
+            for ((factor, before), after) in Factor::OWN.iter().zip(before).zip(after) {
                 let number = after.saturating_sub(before);
                 self.counters.registered(factor.names().shown, number);
             }

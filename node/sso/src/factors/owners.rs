@@ -207,6 +207,10 @@ impl Factors {
     /// # Errors
     /// [`ChangeRefusal`]
     pub async fn bind(&self, person: &str, id: &str) -> Result<(), ChangeRefusal> {
+        // A factor that was shown elsewhere, as at Duo, is nothing to store.
+        if !self.guard(person) {
+            return Ok(());
+        }
         let source = source_of(id);
         if !self.tells_ids(source) {
             self.write_place(place_of_source(source), source).await?;

@@ -154,7 +154,16 @@ impl Record {
     /// The factors that the person can show.
     pub fn factors(&self) -> Vec<Factor> {
         let has = |factor: &Factor| !kinds::of(*factor).things(self).is_empty();
-        Factor::ALL.into_iter().filter(has).collect()
+        Factor::OWN.into_iter().filter(has).collect()
+    }
+
+    /// Whether the person has one of these factors here, or a pass with which they can set one up.
+    pub fn can_meet(&self, wanted: &[Factor]) -> bool {
+        let own = match self.pass {
+            Some(_) => Factor::OWN.to_vec(),
+            None => self.factors(),
+        };
+        own.iter().any(|factor| wanted.contains(factor))
     }
 
     /// Whether the person can have no more things of this kind.
@@ -165,7 +174,7 @@ impl Record {
 
     /// Gives the thing with this id another name. Returns the name that it has.
     pub fn rename(&mut self, id: &str, wish: &str) -> Option<String> {
-        Factor::ALL.into_iter().find_map(|factor| {
+        Factor::OWN.into_iter().find_map(|factor| {
             let kind = kinds::of(factor);
             let name = kind.name_of(self, id)?;
             let wish = tidy(wish, name);
@@ -179,7 +188,7 @@ impl Record {
 
     /// Removes the thing with this id. Returns its kind and name.
     pub fn remove(&mut self, id: &str) -> Option<(Factor, String)> {
-        let mut factors = Factor::ALL.into_iter();
+        let mut factors = Factor::OWN.into_iter();
         factors.find_map(|factor| Some((factor, kinds::of(factor).remove(self, id)?)))
     }
 
@@ -209,7 +218,7 @@ impl Record {
     /// waits. So a page that is sent again does nothing again.
     pub fn mark(&self) -> String {
         let mut hasher = blake3::Hasher::new();
-        let things = Factor::ALL
+        let things = Factor::OWN
             .into_iter()
             .flat_map(|one| kinds::of(one).things(self));
         for thing in things {

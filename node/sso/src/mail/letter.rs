@@ -267,7 +267,7 @@ mod tests {
     #[test]
     fn every_event_has_its_texts_in_both_languages() {
         let (config, messages) = (config(&[]), Messages::load(None).unwrap());
-        let changes = Factor::ALL.map(|factor| [What::Added(factor), What::Removed(factor)]);
+        let changes = Factor::OWN.map(|factor| [What::Added(factor), What::Removed(factor)]);
         let others = [
             What::Reset,
             What::Pass,

@@ -112,7 +112,10 @@ impl Answer {
                         ..
                     } => {
                         // *Security*: a rule may look at an attribute that is missing just now.
-                        if is_incomplete && context.is_guarded(&principal.id) {
+                        if is_incomplete
+                            && (context.is_guarded(&principal.id)
+                                || context.is_duo_demanded_by_attribute())
+                        {
                             return Err(busy());
                         }
                         context.let_off(&mut principal);

@@ -8,10 +8,12 @@ use std::borrow::Cow;
 use castor_proto::ticket::Principal;
 
 use super::request::RequestContext;
-use castor_config::Factors;
+use crate::factors::record::FRESH_MS;
 use castor_config::types::Cidr;
+use castor_config::{Factors, Operator};
 use castor_services::RegisteredService;
-use castor_services::factor_policy::{Entry, FactorPolicy, Why, general, is_satisfied};
+use castor_services::duo::{FailureMode, excused_since, is_excused};
+use castor_services::factor_policy::{Demand, Entry, FactorPolicy, Why, general, is_satisfied};
 use castor_services::factors::{BYPASSED, Factor};
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -38,11 +40,70 @@ impl RequestContext<'_> {
         if policy.of_owners && self.is_guarded(&principal.id) {
             rule = Why::General;
         }
-        let wanted = policy.judge(principal, rule).wanted;
-        match is_satisfied(principal, &wanted, policy) {
+        let Demand { mut wanted, why } = policy.judge(principal, rule);
+        // *Security*: a thief of the password may enrol at Duo in the name of somebody who has never been there.
+        let duo = &config.factors.duo;
+        let is_doubted = registered.is_some_and(is_site) || (duo.is_set_up() && duo.self_enrolment);
+        let is_named = why == Why::Definition || (why != Why::General && wanted == [Factor::Duo]);
+        if wanted.contains(&Factor::Duo) && is_doubted && !is_named {
+            if is_satisfied(principal, &own_among(&wanted), policy) {
+                return Vec::new();
+            }
+            if self.is_guarded(&principal.id) {
+                wanted = own_among(&wanted);
+            }
+        }
+        let is_excused = wanted.contains(&Factor::Duo)
+            && registered.is_some_and(|registered| is_excused(principal, registered.id))
+            && self.opens_without_duo(registered);
+        match is_excused || is_satisfied(principal, &wanted, policy) {
             true => Vec::new(),
             false => wanted,
         }
+    }
+
+    /// The factors that an application means with `authn_method`. With an unknown one, any factor is better than none. The
+    /// application learns which it was.
+    pub(super) fn requested(&self, id: &str) -> Vec<Factor> {
+        let duo = &self.sso.config.load().factors.duo;
+        match Factor::parse(id).or((id == duo.id).then_some(Factor::Duo)) {
+            Some(factor) if factor != Factor::Duo || duo.is_set_up() => vec![factor],
+            _ => Factor::ALL.to_vec(),
+        }
+    }
+
+    /// Whether Duo is set up.
+    pub fn has_duo(&self) -> bool {
+        self.sso.config.load().factors.duo.is_set_up()
+    }
+
+    /// Whether the failure mode lets people in while Duo is down: never at Castor's own sites, and never where an application
+    /// insists on being told of a factor.
+    pub(super) fn opens_without_duo(&self, registered: Option<&RegisteredService>) -> bool {
+        let none = FactorPolicy::default();
+        let policy = registered.map_or(&none, |registered| &registered.factors);
+        let mode = policy.duo.on_failure(&self.sso.config.load().factors.duo);
+        matches!(mode, FailureMode::Open | FailureMode::Phantom)
+            && !registered.is_some_and(is_site)
+            && !policy.insists
+    }
+
+    /// Whether attributes decide who needs Duo. Nobody knows then whether it is somebody whose attributes are incomplete.
+    pub(crate) fn is_duo_demanded_by_attribute(&self) -> bool {
+        let config = self.sso.config.load();
+        let mut named = config.factors.demanded_of.iter();
+        let selects = |policy: &FactorPolicy| {
+            policy.factors.contains(&Factor::Duo)
+                && (policy.trigger.is_some() || policy.bypass_if_missing)
+        };
+        self.has_duo()
+            && (named.any(|one| matches!(one, Operator::With { .. }))
+                || self
+                    .sso
+                    .services
+                    .snapshot()
+                    .iter()
+                    .any(|one| selects(&one.factors)))
     }
 
     /// Whether a person has a factor, or a pass for one.
@@ -66,12 +127,14 @@ impl RequestContext<'_> {
     /// address, so there the session counts as it is.
     pub(crate) fn seen_from_here<'p>(&self, principal: &'p Principal) -> Cow<'p, Principal> {
         let config = self.sso.config.load();
-        if !is_let_off(principal) || self.is_exempt(&config.factors) {
-            return Cow::Borrowed(principal);
+        // Duo may be back.
+        let lately = self.sso.tickets.now().saturating_sub(FRESH_MS);
+        let mut here = excused_since(Cow::Borrowed(principal), lately);
+        if is_let_off(principal) && !self.is_exempt(&config.factors) {
+            let attributes = &mut here.to_mut().attributes;
+            attributes.retain(|(name, _)| name != BYPASSED);
         }
-        let mut here = principal.clone();
-        here.attributes.retain(|(name, _)| name != BYPASSED);
-        Cow::Owned(here)
+        here
     }
 
     /// Whether somebody can set up a factor with the password alone from here.
@@ -85,7 +148,8 @@ impl RequestContext<'_> {
     pub(super) fn days_left(&self, principal: &Principal) -> Option<u64> {
         let config = self.sso.config.load();
         let left = config.factors.begins_in(self.sso.tickets.date_now());
-        let is_meant = left > 0 && config.factors.is_demanded_of(principal);
+        // Duo enrols people itself.
+        let is_meant = left > 0 && !self.has_duo() && config.factors.is_demanded_of(principal);
         let record = self.sso.factors.as_ref().filter(|_| is_meant)?;
         (!record.guard(&principal.id)).then_some(left / DAY_MS)
     }
@@ -101,6 +165,22 @@ impl RequestContext<'_> {
     fn is_within(&self, networks: &[Cidr]) -> bool {
         let address = self.client.client.address;
         address.is_some_and(|address| networks.iter().any(|one| one.contains(address)))
+    }
+}
+
+/// Castor's own sites. Definitions have ids from 0 upwards.
+pub(super) fn is_site(registered: &RegisteredService) -> bool {
+    registered.id < 0
+}
+
+/// A demand without Duo. If nothing is left, a request has narrowed one for any factor.
+fn own_among(wanted: &[Factor]) -> Vec<Factor> {
+    let own = wanted.iter().copied().filter(|one| *one != Factor::Duo);
+    let own: Vec<Factor> = own.collect();
+    if own.is_empty() {
+        Factor::OWN.to_vec()
+    } else {
+        own
     }
 }
 

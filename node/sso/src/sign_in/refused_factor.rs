@@ -5,7 +5,7 @@ use castor_factors::recovery::Code;
 use crate::factors::{Factors, Record, Shown};
 use castor_ops::audit::Reason;
 use castor_services::factors::Factor;
-use castor_web::pages::{FactorFailure, FactorField};
+use castor_web::pages::{DuoFailure, FactorFailure, FactorField};
 
 /// What somebody has shown.
 #[derive(Clone, Copy)]
@@ -64,6 +64,10 @@ pub(crate) fn reason(failure: FactorFailure) -> Reason {
         FactorFailure::Throttled(_) => Reason::FactorThrottled,
         FactorFailure::Off => Reason::FactorOff,
         FactorFailure::NotNow => Reason::FactorNotNow,
+        FactorFailure::Duo(DuoFailure::Denied) => Reason::DuoDenied,
+        FactorFailure::Duo(DuoFailure::Down) => Reason::DuoDown,
+        FactorFailure::Duo(DuoFailure::Broken) => Reason::DuoBroken,
+        FactorFailure::Duo(DuoFailure::Nameless) => Reason::DuoNameless,
     }
 }
 

@@ -4,6 +4,7 @@ mod account;
 mod attempts;
 mod changes;
 mod day_pass;
+mod duo;
 mod guessing;
 mod help_desk;
 mod import;

@@ -131,7 +131,7 @@ impl Stage {
         Self::begin((metadata, fields), settings, false).await
     }
 
-    async fn begin(
+    pub(super) async fn begin(
         wiki: (&str, &str),
         settings: Vec<(&'static str, &'static str)>,
         documents: bool,

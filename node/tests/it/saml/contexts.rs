@@ -5,9 +5,10 @@ use castor_saml::namespace::{ASSERTION, PROTOCOL};
 use castor_saml::xml::Element;
 
 use super::application::{
-    CONSUMER, REDIRECT_SSO, Stage, WIKI, now, own_key, redirected, sent, url,
+    CONSUMER, REDIRECT_SSO, Stage, WIKI, metadata, now, own_key, redirected, sent, url,
 };
 use crate::factors::{CASUSER, Phone, give_app, with_code, with_password};
+use crate::util::duo::{CLIENT_ID, Duo, Health, SECRET};
 use crate::util::scene::between;
 use crate::util::sites::browser;
 use crate::util::{Answer, Browser};
@@ -198,4 +199,29 @@ async fn a_definition_demands_a_second_factor_and_lets_nobody_off_in_silence() {
         let is_recorded = lines.any(|line| line.contains("other_way_of_signing_in"));
         assert!(is_recorded, "{audit:#?}");
     }
+}
+
+#[tokio::test]
+async fn duo_is_a_second_factor_and_its_failure_mode_is_none() {
+    let duo = Duo::start().await;
+    let settings = vec![
+        ("factors.duo.host", duo.host),
+        ("factors.duo.client_id", CLIENT_ID),
+        ("factors.duo.client_secret", SECRET),
+        ("factors.duo.failure_mode", "open"),
+        ("factors.demanded_of", "*"),
+    ];
+    let stage = Stage::begin((&metadata(WIKI, ""), ""), settings, true).await;
+    duo.is_trusted_by(&stage.cluster);
+    let (mut jane, factor) = (browser(), request(&[MULTI_FACTOR]));
+    duo.state().health = Health::Down;
+    let answer = stage.sign_in(&mut jane, &request(&[PASSWORD]), None).await;
+    assert_eq!(context_class(&answer), PASSWORD);
+    let page = stage.open(&mut jane, &factor).await;
+    assert!(page.body.contains("Duo does not answer"), "{page:?}");
+
+    duo.state().health = Health::Good;
+    let back = duo.allow(&stage.open(&mut jane, &factor).await);
+    let answer = stage.get(&mut jane, &back).await;
+    assert_eq!(context_class(&answer), MULTI_FACTOR);
 }

@@ -4,7 +4,7 @@ use http::StatusCode;
 use minijinja::context;
 use minijinja::value::{Kwargs, Value};
 
-use super::flow_fields;
+use super::{DuoFailure, flow_fields};
 use crate::messages::{self, Texts};
 
 /// Asks for a second factor.
@@ -125,6 +125,8 @@ pub enum FactorFailure {
     Off,
     /// No decision was possible.
     NotNow,
+    /// Duo has not confirmed the person.
+    Duo(DuoFailure),
 }
 
 impl FactorFailure {
@@ -139,6 +141,7 @@ impl FactorFailure {
             Self::Throttled(seconds) => ("factor_throttled", seconds),
             Self::Off => ("factor_off", 0),
             Self::NotNow => ("factor_not_now", 0),
+            Self::Duo(failure) => (failure.key(), 0),
         };
         messages::counted(texts, key, number)
     }
@@ -161,7 +164,7 @@ impl FactorPage {
         });
         let failed = match self.failure {
             // Nobody has typed that.
-            None | Some(FactorFailure::WrongKey) => "",
+            None | Some(FactorFailure::WrongKey | FactorFailure::Duo(_)) => "",
             Some(_) => self.failed.as_str(),
         };
         context! {
@@ -211,6 +214,8 @@ pub enum FactorNotice {
     OtherKind,
     /// The factors under their name are those of somebody else.
     OtherPerson,
+    /// The application accepts only Duo, which is not set up.
+    NoDuo,
 }
 
 /// Says something about the second factor, before the browser goes on or because it cannot.
@@ -231,7 +236,9 @@ impl FactorNotice {
     pub fn status(self) -> StatusCode {
         match self {
             Self::Soon { .. } | Self::Recovered { .. } => StatusCode::OK,
-            Self::NotHere | Self::OtherKind | Self::OtherPerson => StatusCode::FORBIDDEN,
+            Self::NotHere | Self::OtherKind | Self::OtherPerson | Self::NoDuo => {
+                StatusCode::FORBIDDEN
+            }
         }
     }
 }
@@ -245,6 +252,7 @@ impl FactorNoticePage {
             FactorNotice::NotHere => ("not_here", "not_here_text", 0),
             FactorNotice::OtherKind => ("other_kind", "other_kind_text", 0),
             FactorNotice::OtherPerson => ("other_person", "other_person_text", 0),
+            FactorNotice::NoDuo => ("no_duo", "no_duo_text", 0),
         };
         let text = |key: &str| messages::text(texts, &format!("factor_{key}")).to_owned();
         let (can_set_up, not_here) = match self.notice {

@@ -6,6 +6,7 @@
 mod application_error;
 mod consent;
 mod device;
+mod duo;
 mod factor;
 mod password;
 mod rehearsal;
@@ -24,6 +25,7 @@ use super::{Look, templates};
 pub use application_error::{ApplicationErrorPage, Missed};
 pub use consent::{ConsentPage, learns};
 pub use device::{CodeFailure, DevicePage, DeviceQuestion};
+pub use duo::{DuoFailure, DuoPage, DuoRetry};
 pub use factor::{
     FactorFailure, FactorField, FactorNotice, FactorNoticePage, FactorPage, NewCodes, Part,
 };
@@ -260,6 +262,8 @@ pub enum Page {
     NewPassword(Box<NewPasswordPage>),
     /// Asks for a second factor.
     Factor(Box<FactorPage>),
+    /// Leads to Duo, or says why it cannot.
+    Duo(Box<DuoPage>),
     /// Says something about the second factor.
     FactorNotice(Box<FactorNoticePage>),
     /// Lets a device in that shows a code.
@@ -321,6 +325,7 @@ impl Look {
             Page::Expiring(page) => ("expiring.html", page.context(texts)),
             Page::NewPassword(page) => ("new_password.html", page.context(texts)),
             Page::Factor(page) => ("factor.html", page.context(texts)),
+            Page::Duo(page) => ("duo.html", page.context(texts)),
             Page::FactorNotice(page) => {
                 let context = page.context(texts, &own_url("account"));
                 ("factor_notice.html", context)

@@ -112,7 +112,9 @@ pub(super) fn plain_pages() -> Vec<Page> {
         Page::Consent(Box::default()),
         Page::AttributeNotice(Box::default()),
         Page::Factor(Box::new(FactorPage {
-            parts: vec![("code", Part::default()), ("key", Part::default())],
+            parts: ["code", "key", "duo"]
+                .map(|kind| (kind, Part::default()))
+                .into(),
             ..FactorPage::default()
         })),
         Page::Factor(Box::new(full_factor())),
@@ -126,6 +128,7 @@ pub(super) fn plain_pages() -> Vec<Page> {
             fields: vec![("ticket".into(), "ST-1".into())],
         },
     ];
+    pages.extend(super::DuoPage::samples().map(|page| Page::Duo(Box::new(page))));
     pages.extend(device::samples().map(|page| Page::Device(Box::new(page))));
     let samples = application_error::samples();
     pages.extend(samples.map(|page| Page::ApplicationError(Box::new(page))));
@@ -198,6 +201,7 @@ pub(super) fn full_factor() -> FactorPage {
         parts: vec![
             ("code", Part(code)),
             ("key", Part(context! { options => "{}", call => "get" })),
+            ("duo", Part(context! { is_offered => true })),
         ],
         recovery: true,
         day_pass: true,

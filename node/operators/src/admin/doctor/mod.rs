@@ -5,6 +5,7 @@
 //! secret and no personal data in a note. This file collects; [`castor_api::doctor`] judges.
 
 mod alike;
+mod duo;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -39,6 +40,7 @@ use castor_ops::degraded::Degraded;
 use castor_ops::metrics::{VERSION, revision};
 use castor_ops::server::Peer;
 use castor_services::address::overshadowing;
+use castor_services::factors::Factor;
 use castor_services::file::ServiceFolder;
 use castor_web::client_ip::{self, Connection};
 
@@ -151,11 +153,12 @@ impl Doctor {
         hidden
     }
 
-    /// Whether an application wants a second factor of somebody.
+    /// Whether an application wants a code or a key of somebody.
     fn is_factor_demanded(&self) -> bool {
         self.services.as_ref().is_some_and(|services| {
             let snapshot = services.registry().snapshot();
-            snapshot.iter().any(|one| !one.factors.factors.is_empty())
+            let mut wanted = snapshot.iter().flat_map(|one| &one.factors.factors);
+            wanted.any(|factor| Factor::OWN.contains(factor))
         })
     }
 
@@ -455,7 +458,8 @@ impl Admin {
             return Ok(None);
         };
         let are_needed = self.has_factors() || doctor.is_factor_demanded();
-        let (answered, ()) = tokio::join!(doctor.ask(), doctor.settle());
+        let (answered, (), duo_failure) =
+            tokio::join!(doctor.ask(), doctor.settle(), self.duo_failure());
         let silent = answered
             .iter()
             .map(|(node, exact)| (node.clone(), exact.silent));
@@ -476,6 +480,8 @@ impl Admin {
             oidc_clients: self.oidc_clients().len(),
             oidc_provider: self.oidc_provider(),
             in_federation: self.is_in_federation(),
+            without_duo: self.without_duo(),
+            duo_failure,
             ..picture
         }))
     }

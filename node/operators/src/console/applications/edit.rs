@@ -161,7 +161,7 @@ async fn page(request: &SignedInRequest, draft: Draft, shown: Shown) -> Response
             connected => shown.connected,
             attributes => attributes(request, &draft.fields.attributes),
             fields => Value::from(Serde(&draft.fields)),
-            factors => factor::choices().map(|(choice, _)| choice).collect::<Vec<_>>(),
+            factors => factor::offered(request.context().has_duo(), &draft.fields.factor),
             is_text => draft.text.is_some(),
             text,
             mistakes => Value::from(Serde(&mistakes)),

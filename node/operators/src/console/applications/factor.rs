@@ -7,14 +7,24 @@ use castor_services::factors::Factor;
 
 const KEY: &str = "multifactorPolicy";
 const FACTORS: &str = "multifactorAuthenticationProviders";
+const FAILURE_MODE: &str = "failureMode";
 
-/// The choices, with what they demand: nothing, any factor, or one of a kind.
-pub(super) fn choices() -> impl Iterator<Item = (&'static str, Vec<Factor>)> {
-    let kinds = Factor::ALL.into_iter().rev();
+/// The choices that the form has beside the present one. Those with Duo need it to be set up.
+pub(super) fn offered(has_duo: bool, present: &str) -> Vec<&'static str> {
+    let is_offered = |(choice, factors): &(&str, Vec<Factor>)| {
+        has_duo || *choice == present || !factors.contains(&Factor::Duo)
+    };
+    choices().filter(is_offered).map(|(name, _)| name).collect()
+}
+
+/// The choices, with what they demand: nothing, any factor of Castor's, one of a kind, or any at all.
+fn choices() -> impl Iterator<Item = (&'static str, Vec<Factor>)> {
+    let kinds = Factor::OWN.into_iter().rev().chain([Factor::Duo]);
     let kinds = kinds.map(|factor| (factor.names().shown, vec![factor]));
-    [("no", Vec::new()), ("any", Factor::ALL.to_vec())]
+    [("no", Vec::new()), ("any", Factor::OWN.to_vec())]
         .into_iter()
         .chain(kinds)
+        .chain([("all", Factor::ALL.to_vec())])
 }
 
 /// The choice that says the same as a definition; [`OTHER`] if none does.
@@ -23,7 +33,7 @@ pub(super) fn choice_of(document: &Json) -> String {
     let mut members = policy.into_iter().flatten();
     // What Apereo CAS writes for a member that nobody has set.
     let is_unset = |value: &Json| matches!(value, Json::Null | Json::Bool(false));
-    let is_shown = |name: &str| ["@class", FACTORS, "failureMode"].contains(&name);
+    let is_shown = |name: &str| ["@class", FACTORS, FAILURE_MODE].contains(&name);
     let is_simple = members.all(|(name, value)| is_shown(name) || is_unset(value));
     let ids = list(&document[KEY][FACTORS]);
     let factors: Option<Vec<Factor>> = ids.iter().map(|id| Factor::parse(id)).collect();
@@ -45,10 +55,18 @@ pub(super) fn choose(choice: &str, document: &mut Map<String, Json>) {
         Some((_, factors)) if factors.is_empty() => drop(document.shift_remove(KEY)),
         Some((_, factors)) => {
             let ids: Vec<&str> = factors.iter().map(|factor| factor.id()).collect();
-            let policy = json!({
+            let mut policy = json!({
                 "@class": format!("{PACKAGE}DefaultRegisteredServiceMultifactorPolicy"),
                 FACTORS: ["java.util.HashSet", ids],
             });
+            // The form does not show it.
+            if let Some(mode) = document
+                .get(KEY)
+                .and_then(|before| before.get(FAILURE_MODE))
+                && factors.contains(&Factor::Duo)
+            {
+                policy[FAILURE_MODE] = mode.clone();
+            }
             document.insert(KEY.to_owned(), policy);
         }
     }
@@ -86,7 +104,8 @@ mod tests {
                 json!({ FACTORS: ["mfa-gauth"], "forceExecution": true }),
                 OTHER,
             ),
-            (json!({ FACTORS: ["mfa-duo"] }), OTHER),
+            (json!({ FACTORS: ["mfa-duo"] }), "duo"),
+            (json!({ FACTORS: ["mfa-duo-staff"] }), OTHER),
         ] {
             let mut document = json!({ KEY: policy });
             assert_eq!(choice_of(&document), choice, "{document}");

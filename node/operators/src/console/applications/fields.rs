@@ -34,7 +34,7 @@ pub(super) struct Fields {
     people_attribute: String,
     people_values: String,
     /// `no`, `any`, `code`, `key` or `other`
-    factor: String,
+    pub(super) factor: String,
     /// `none`, `all`, `chosen` or `other`
     pub(super) release: String,
     pub(super) attributes: Vec<String>,

@@ -12,6 +12,7 @@ use castor_services::RegisteredService;
 use castor_services::address::overshadowing;
 use castor_services::definition::{Protocol, hide_secrets};
 use castor_services::factor_policy::{Demand, Why};
+use castor_services::factors::Factor;
 use castor_services::oidc::names;
 use castor_services::registry::{Snapshot, Uncovered};
 use castor_services::release::Released;
@@ -240,6 +241,7 @@ fn demanded(demand: &Demand) -> Value {
     let factor = match demand.wanted.as_slice() {
         [] => "none",
         [factor] => factor.names().shown,
+        several if several.contains(&Factor::Duo) => "all",
         _ => "any",
     };
     let from = match demand.why {

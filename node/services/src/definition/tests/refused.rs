@@ -95,7 +95,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ),
     (
         "",
-        r#""multifactorPolicy": {"multifactorAuthenticationProviders": ["mfa-duo"]}"#,
+        r#""multifactorPolicy": {"multifactorAuthenticationProviders": ["mfa-yubikey"]}"#,
         "multifactorPolicy.multifactor",
     ),
     (

@@ -35,6 +35,9 @@ impl RequestContext<'_> {
         }
         if code.is_empty() {
             // *Security*: a rule may look at an attribute that is missing just now.
+            if is_incomplete && !self.is_guarded(who) && self.is_duo_demanded_by_attribute() {
+                return Err(self.rest_busy());
+            }
             if !is_incomplete || whose == Whose::Others || !self.is_guarded(who) {
                 return Ok(());
             }

@@ -144,6 +144,9 @@ impl RequestContext<'_> {
             true => {
                 "the service needs a second factor: start a session with 'username', 'password' and a code as 'gauthotp'"
             }
+            false if lacking == [Factor::Duo] => {
+                "the service needs Duo as second factor, which only a browser can use"
+            }
             false => {
                 "the service needs a security key as second factor, which only a browser can use"
             }

@@ -15,6 +15,7 @@
 //! [`recovery`](super::recovery).
 
 pub mod code;
+pub mod duo;
 pub mod key;
 
 use std::fmt::Debug;
@@ -188,6 +189,7 @@ pub fn of(factor: Factor) -> &'static dyn Kind {
     match factor {
         Factor::Key => &key::Keys,
         Factor::Code => &code::Apps,
+        Factor::Duo => &duo::Duo,
     }
 }
 

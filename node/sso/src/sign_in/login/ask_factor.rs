@@ -4,11 +4,11 @@
 //! the last one: nobody has typed the password again.
 
 use axum::response::Response;
-use castor_proto::ticket::Principal;
 use http::StatusCode;
 
 use super::LoginRequest;
 use super::attempt::{Half, attempt_cookie, digest};
+use super::duo::Waiting;
 use super::let_in::{Authenticated, PageBefore, Wishes};
 use crate::factors::kinds::{self, Asking};
 use crate::factors::metrics::Met;
@@ -50,9 +50,13 @@ impl RequestContext<'_> {
         let mut wanted = self.demanded(registered, &known.principal, whose);
         let who = known.principal.id.as_str();
         let has_own = whose == Whose::Own && self.is_guarded(who);
-        if wanted.is_empty() && known.is_incomplete && has_own {
+        if wanted.is_empty() && known.is_incomplete {
             // *Security*: a rule may look at an attribute that is missing just now.
-            wanted = Factor::ALL.to_vec();
+            if has_own {
+                wanted = Factor::OWN.to_vec();
+            } else if self.is_duo_demanded_by_attribute() {
+                wanted = vec![Factor::Duo];
+            }
         }
         if wanted.is_empty() {
             let soon = self.days_left(&known.principal).map(|days| {
@@ -96,7 +100,7 @@ impl RequestContext<'_> {
         }
         match self.record(&known.principal.id) {
             Ok((_, record)) => {
-                let wanted = Factor::ALL.to_vec();
+                let wanted = Factor::OWN.to_vec();
                 self.ask_for(asked, known, &record, wanted).await
             }
             Err(refusal) => *refusal,
@@ -104,15 +108,15 @@ impl RequestContext<'_> {
     }
 
     /// The owner of a session. `None` if the password is too old for a first factor: whoever sits at a browser that was left
-    /// open must not set one up.
+    /// open must not set one up. Beside Duo nobody can do that at the login page.
     fn known_by(&self, session: &Session) -> Option<Authenticated> {
         let tgt = &session.tgt;
         let age = self.sso.tickets.now().saturating_sub(tgt.authenticated_at);
-        if age > FRESH_MS && !self.is_guarded(&tgt.principal.id) {
+        if age > FRESH_MS && !self.has_duo() && !self.is_guarded(&tgt.principal.id) {
             return None;
         }
         Some(Authenticated {
-            principal: tgt.principal.clone(),
+            principal: self.seen_from_here(&tgt.principal).into_owned(),
             handler: self.sso.authn.handler(&tgt.handler)?,
             wishes: Wishes {
                 remember_me: tgt.remember_me,
@@ -132,8 +136,15 @@ impl RequestContext<'_> {
         record: &Record,
         mut wanted: Vec<Factor>,
     ) -> Response {
-        let config = self.sso.config.load();
-        wanted.retain(|factor| kinds::of(*factor).is_possible(&config));
+        let config = self.sso.config.load_full();
+        let is_only_duo = wanted == [Factor::Duo];
+        wanted.retain(|factor| match factor {
+            Factor::Duo => asked.duo_policy().is_served_by(&config.factors.duo),
+            own => kinds::of(*own).is_possible(&config),
+        });
+        if wanted.is_empty() && is_only_duo {
+            return self.no_duo(asked, &known.principal.id);
+        }
         if wanted.is_empty() {
             tracing::error!(
                 "an application wants a second factor that cannot be used here; security keys need http.public_url"
@@ -155,11 +166,25 @@ impl RequestContext<'_> {
             handle: record.handle.clone(),
             pass: None,
             steps_up: known.earlier.is_some(),
+            at_duo: None,
             is_sealed: false,
         };
+        if half.wants(Factor::Duo) && !record.can_meet(&wanted) {
+            self.count(Met::Asked);
+            let waiting = Waiting {
+                asked,
+                half,
+                record,
+                earlier: known.earlier,
+            };
+            let mut response = Box::pin(self.send_to_duo(waiting)).await;
+            set_cookie(&mut response, attempt_cookie(&browser));
+            return response;
+        }
         let present = record.factors();
         if !present.iter().any(|factor| wanted.contains(factor)) {
-            if !present.is_empty() {
+            // *Security*: the password must not get round Duo. The account page asks for Duo, and then sets one up.
+            if !present.is_empty() || (self.has_duo() && record.pass.is_none()) {
                 return self.no_factor(asked, &half.who, FactorNotice::OtherKind);
             }
             if record.pass.is_none() {
@@ -187,10 +212,7 @@ impl RequestContext<'_> {
     /// Whether somebody who sets up a factor has a session that is good without it.
     fn can_wait(&self, asked: &LoginRequest, half: &Half) -> bool {
         let target = asked.target.as_ref();
-        let person = Principal {
-            id: half.who.clone(),
-            attributes: half.attributes.clone(),
-        };
+        let person = half.principal();
         let lacking = || self.lacking(target.map(|target| &*target.registered), &person);
         half.steps_up && half.setup.is_some() && lacking().is_empty()
     }
@@ -206,6 +228,17 @@ impl RequestContext<'_> {
         self.audit_refusal(Action::SecondFactorFailed, Some(who), what, why);
         self.count(Met::Stuck);
         self.tell_of_factor(asked, notice)
+    }
+
+    /// Refuses somebody at an application that accepts only Duo, which is not set up.
+    fn no_duo(&self, asked: &LoginRequest, who: &str) -> Response {
+        let what =
+            "an application accepts only Duo, and [factors.duo] is not set up, or has another id";
+        tracing::error!("{what}; `castor doctor` names the application");
+        let why = Why::new(Reason::DuoMissing, asked.address());
+        self.audit_refusal(Action::SecondFactorFailed, Some(who), what, why);
+        self.count(Met::Stuck);
+        self.tell_of_factor(asked, FactorNotice::NoDuo)
     }
 
     /// For how many days a browser can be remembered; `None` where that would not count.
@@ -262,6 +295,7 @@ impl RequestContext<'_> {
         };
         let status = match failure {
             None => StatusCode::OK,
+            Some((FactorFailure::Duo(failure), _)) => failure.status(),
             Some((FactorFailure::Throttled(_), _)) => StatusCode::TOO_MANY_REQUESTS,
             Some(_) => StatusCode::UNAUTHORIZED,
         };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use castor_proto::ids::WallMs;
 use castor_proto::seal::Purpose;
 use castor_proto::seal::aead::SealedValue;
-use castor_proto::ticket::{TicketId, Tst};
+use castor_proto::ticket::{Principal, TicketId, Tst};
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +26,10 @@ use castor_web::cookies;
 const LIFE: Duration = Duration::from_secs(5 * 60);
 /// How long somebody can install an app, scan and print.
 const SETUP_LIFE: Duration = Duration::from_secs(20 * 60);
+/// How long somebody can be at Duo, where they may have to enrol first.
+const DUO_LIFE: Duration = Duration::from_secs(15 * 60);
+/// Most failures of one attempt.
+pub(super) const TRIES_MAX: u8 = 5;
 /// The cookie that binds attempts to their browser.
 const ATTEMPT_COOKIE: &str = "__Host-CASATTEMPT";
 /// Hexadecimal digits in its value: the time when it was made, and 16 random bytes.
@@ -64,12 +68,40 @@ pub(super) struct Half {
     /// The factor is added to the session of the browser.
     #[serde(default)]
     pub(super) steps_up: bool,
+    /// The browser was sent to Duo.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) at_duo: Option<AtDuo>,
     /// The page carries it.
     #[serde(skip)]
     pub(super) is_sealed: bool,
 }
 
+/// What Duo's answer has to fit, and how the sign-in goes on.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct AtDuo {
+    /// The name of the person at Duo.
+    pub(super) user: String,
+    pub(super) nonce: String,
+    /// The request for the login page, sealed, and the parameters beside it.
+    pub(super) execution: String,
+    pub(super) authn_method: Option<String>,
+    pub(super) locale: Option<String>,
+}
+
 impl Half {
+    pub(super) fn principal(&self) -> Principal {
+        Principal {
+            id: self.who.clone(),
+            attributes: self.attributes.clone(),
+        }
+    }
+
+    /// The factors of which any is enough.
+    pub(super) fn factors(&self) -> Vec<Factor> {
+        let all = Factor::ALL.into_iter();
+        all.filter(|factor| self.wants(*factor)).collect()
+    }
+
     /// What the answer has to fit.
     pub(super) fn seed(&self) -> Seed {
         let secret = self.setup.as_ref().map(|(secret, _)| secret.clone());
@@ -95,6 +127,7 @@ impl RequestContext<'_> {
         let asked = record.factors().into_iter().filter(|one| half.wants(*one));
         half.setup.is_none()
             && record.pass.is_none()
+            && !half.wants(Factor::Duo)
             && asked.map(kinds::of).all(Kind::counts_once)
             && self.sso.tickets.is_read_by_all(CONTEXT)
     }
@@ -113,6 +146,7 @@ impl RequestContext<'_> {
         }
         let life = match &half.setup {
             Some(_) => SETUP_LIFE,
+            None if half.at_duo.is_some() => DUO_LIFE,
             None => LIFE,
         };
         let state = Tst {

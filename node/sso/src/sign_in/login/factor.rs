@@ -5,10 +5,10 @@
 //! is the [count](crate::factors) of wrong codes, which is that of the person.
 
 use axum::response::Response;
-use castor_proto::ticket::Principal;
 
 use super::LoginRequest;
-use super::attempt::{Half, attempt_cookie};
+use super::attempt::{Half, TRIES_MAX, attempt_cookie};
+use super::duo::Waiting;
 use super::let_in::{Authenticated, PageBefore, Wishes};
 use crate::factors::kinds::{self, Answer, Asking};
 use crate::factors::{Factors, Record, Shown};
@@ -19,9 +19,6 @@ use castor_ops::audit::{Action, Why};
 use castor_services::factors::{BY_DAY_PASS, Factor, is_shown, note, note_day_pass};
 use castor_web::pages::{ErrorKind, FactorField, FactorNotice, Failure};
 use castor_web::paths::ACCOUNT;
-
-/// Most wrong codes of one attempt.
-const TRIES_MAX: u8 = 5;
 
 /// The fields of the form.
 #[derive(Default)]
@@ -65,14 +62,11 @@ impl RequestContext<'_> {
     pub(super) async fn show_factor(&self, asked: &LoginRequest, proof: Proof) -> Response {
         let (browser, mut half) = match self.attempt(&proof.attempt).await {
             Ok(Some(attempt)) => attempt,
-            Ok(None) => {
-                // The form may have been sent twice, or the user has signed in in another window.
-                let meanwhile = self.signed_in_meanwhile(asked, "").await;
-                let failure = self.why_no_attempt();
-                return meanwhile.unwrap_or_else(|| self.form(asked, Some(failure), ""));
-            }
+            Ok(None) => return self.without_attempt(asked).await,
             Err(error) => return self.ticket_error(error),
         };
+        // An earlier way to Duo has ended with its ticket.
+        half.at_duo = None;
         let earlier = self.stepped_up(asked, &half).await;
         if half.steps_up && earlier.is_none() {
             return self.form(asked, None, "");
@@ -87,6 +81,15 @@ impl RequestContext<'_> {
             Err(refusal) => return *refusal,
         };
         let factor = proof.factor.unwrap_or(Factor::Code);
+        if factor == Factor::Duo && half.wants(factor) && half.setup.is_none() {
+            let waiting = Waiting {
+                asked,
+                half,
+                record: &record,
+                earlier,
+            };
+            return Box::pin(self.send_to_duo(waiting)).await;
+        }
         let shown = self.judge_factor((&factors, &record), &half, factor, &proof);
         let shown = shown.await;
         let judged = (proof.text.as_str(), shown);
@@ -114,13 +117,25 @@ impl RequestContext<'_> {
             }
             _ => {}
         }
+        self.not_shown(asked, half, (&factors, &record), (&proof, shown))
+            .await
+    }
+
+    /// Says why an answer is refused, and asks again.
+    async fn not_shown(
+        &self,
+        asked: &LoginRequest,
+        mut half: Half,
+        (factors, record): (&Factors, &Record),
+        (proof, shown): (&Proof, Shown),
+    ) -> Response {
         let typed = ShownFactor {
             text: &proof.text,
-            factor,
+            factor: proof.factor.unwrap_or(Factor::Code),
             field: proof.field,
             is_new: half.setup.is_some(),
         };
-        let why = refused_factor::failure(&factors, &record, typed, shown);
+        let why = refused_factor::failure(factors, record, typed, shown);
         let refused = Why::new(refused_factor::reason(why), asked.address());
         let what = format!("second factor: {why:?}");
         self.audit_refusal(Action::SecondFactorFailed, Some(&half.who), what, refused);
@@ -131,12 +146,12 @@ impl RequestContext<'_> {
         if half.tries >= TRIES_MAX {
             return self.form(asked, Some(Failure::Factor), &half.who);
         }
-        self.ask_factor(asked, half, &record, Some((why, proof.field)))
+        self.ask_factor(asked, half, record, Some((why, proof.field)))
             .await
     }
 
     /// Whether the browser has a session of this person that needs no factor any more.
-    async fn has_shown(&self, asked: &LoginRequest, half: &Half) -> bool {
+    pub(super) async fn has_shown(&self, asked: &LoginRequest, half: &Half) -> bool {
         let session = self.session_of(&self.presented()).await.0;
         let target = asked.target.as_ref();
         let registered = target.map(|target| &*target.registered);
@@ -152,16 +167,18 @@ impl RequestContext<'_> {
         })
     }
 
-    /// What the login page says to a browser without an attempt.
-    fn why_no_attempt(&self) -> Failure {
-        match self.headers.contains_key(http::header::COOKIE) {
+    /// Answers a browser without an attempt. It may have sent the same twice, or the user has signed in in another window.
+    pub(super) async fn without_attempt(&self, asked: &LoginRequest) -> Response {
+        let failure = match self.headers.contains_key(http::header::COOKIE) {
             true => Failure::Expired,
             false => Failure::Cookies,
-        }
+        };
+        let meanwhile = self.signed_in_meanwhile(asked, "").await;
+        meanwhile.unwrap_or_else(|| self.form(asked, Some(failure), ""))
     }
 
     /// The session to which an attempt adds a factor, if it is there and still good enough.
-    async fn stepped_up(&self, asked: &LoginRequest, half: &Half) -> Option<Earlier> {
+    pub(super) async fn stepped_up(&self, asked: &LoginRequest, half: &Half) -> Option<Earlier> {
         if !half.steps_up || asked.flow.renew {
             return None;
         }
@@ -230,9 +247,26 @@ impl RequestContext<'_> {
             .then_some(PageBefore::Factor(FactorNotice::Recovered { left }))
     }
 
+    /// The person of an attempt that is over; `None` if the source of their password is gone.
+    pub(super) fn known_after(
+        &self,
+        half: &Half,
+        earlier: Option<Earlier>,
+    ) -> Option<Authenticated> {
+        let wishes = Wishes {
+            remember_me: half.remember_me,
+            warn: half.warn,
+        };
+        let handler = self.sso.authn.handler(&half.handler)?;
+        Some(Authenticated {
+            earlier,
+            ..Authenticated::new(half.principal(), handler, wishes)
+        })
+    }
+
     /// Goes on with both factors.
     async fn with_factor(&self, asked: &LoginRequest, half: Half, right: Right<'_>) -> Response {
-        let Some(handler) = self.sso.authn.handler(&half.handler) else {
+        let Some(mut known) = self.known_after(&half, right.earlier) else {
             return self.form(asked, Some(Failure::Expired), "");
         };
         let shown = match right.lent_until {
@@ -240,25 +274,11 @@ impl RequestContext<'_> {
             Some(_) => BY_DAY_PASS,
         };
         self.audit(Action::SecondFactorShown, Some(&half.who), shown);
-        let mut principal = Principal {
-            id: half.who.clone(),
-            attributes: half.attributes,
-        };
         match right.lent_until {
-            None => note(&mut principal, right.factor.id(), false),
-            Some(end) => note_day_pass(&mut principal, right.factor.id(), end),
+            None => note(&mut known.principal, right.factor.id(), false),
+            Some(end) => note_day_pass(&mut known.principal, right.factor.id(), end),
         }
-        let known = Authenticated {
-            principal,
-            handler,
-            wishes: Wishes {
-                remember_me: half.remember_me,
-                warn: half.warn,
-            },
-            is_incomplete: false,
-            earlier: right.earlier,
-            told: right.told,
-        };
+        known.told = right.told;
         let mut response = self.let_in(asked, known).await;
         if half.setup.is_some() {
             // The next set-up has another secret.

@@ -4,6 +4,7 @@ pub mod accept;
 mod ask_factor;
 pub(super) mod attempt;
 mod consent;
+pub mod duo;
 mod factor;
 mod first_factor;
 mod grant;
@@ -26,7 +27,6 @@ use castor_authn::spelling::folded;
 use castor_cluster::tickets::{Found, Session};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
-use castor_services::factors::Factor;
 use castor_services::participation::SessionFacts;
 use castor_web::cookies::{self, Presented};
 use castor_web::flow::FlowState;
@@ -121,8 +121,7 @@ impl RequestContext<'_> {
         };
         let mut target = found?;
         if let Some(id) = &self.client.authn_method {
-            // With an unknown one, any factor is better than none. The application learns which it was.
-            let requested = Factor::parse(id).map_or(Factor::ALL.to_vec(), |factor| vec![factor]);
+            let requested = self.requested(id);
             Arc::make_mut(&mut target.registered).factors.requested = requested;
         }
         let Target {

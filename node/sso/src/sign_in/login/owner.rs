@@ -6,6 +6,7 @@ use castor_proto::ticket::Principal;
 
 use super::LoginRequest;
 use crate::factors::{Factors, Whose};
+use crate::sign_in::factor_policy::is_site;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::Target;
 use castor_authn::Identity;
@@ -14,11 +15,6 @@ use castor_services::RegisteredService;
 use castor_services::factors::{Factor, is_shown};
 use castor_web::pages::{ErrorKind, FactorNotice};
 use castor_web::paths::ACCOUNT;
-
-/// Castor's own sites. Definitions have ids from 0 upwards.
-fn is_site(registered: &RegisteredService) -> bool {
-    registered.id < 0
-}
 
 impl RequestContext<'_> {
     /// Whether the factors under the name of somebody are theirs.

@@ -1,0 +1,189 @@
+//! A stand-in for Duo: a TLS listener on loopback that checks requests as Duo documents it. It shares no code with Castor's client.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use castor_ops::outbound::Trust;
+use castor_web::form::{Form, encode};
+use serde_json::{Value, json};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
+use super::callback::certificate;
+use super::scene::between;
+use super::{Answer, Cluster};
+
+pub(crate) const CLIENT_ID: &str = "DISTANDIN00000000001";
+pub(crate) const SECRET: &str = "a-secret-of-forty-characters-for-testing";
+
+/// How the stand-in treats calls.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Health {
+    #[default]
+    Good,
+    /// It answers 503.
+    Down,
+    /// It never answers.
+    Silent,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) health: Health,
+    pub(crate) calls: usize,
+    issued: usize,
+    /// The claims of the token for each code that is not used yet.
+    codes: BTreeMap<String, Value>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Duo {
+    pub(crate) host: &'static str,
+    authority: String,
+    state: Arc<Mutex<State>>,
+}
+
+impl Duo {
+    pub(crate) async fn start() -> Self {
+        let (authority, acceptor) = certificate("localhost");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let duo = Self {
+            host: format!("localhost:{}", listener.local_addr().unwrap().port()).leak(),
+            authority,
+            state: Arc::default(),
+        };
+        let server = duo.clone();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let (acceptor, server) = (acceptor.clone(), server.clone());
+                tokio::spawn(async move {
+                    let mut stream = acceptor.accept(stream).await.ok()?;
+                    let (path, form) = read(&mut stream).await?;
+                    let Some((status, body)) = server.answer(&path, &form) else {
+                        return std::future::pending().await;
+                    };
+                    let (body, head) = (body.to_string(), format!("HTTP/1.1 {status} X"));
+                    let answer = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+                    stream.write_all(answer.as_bytes()).await.ok()
+                });
+            }
+        });
+        duo
+    }
+
+    pub(crate) fn is_trusted_by(&self, cluster: &Cluster) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), &self.authority).unwrap();
+        for node in &cluster.nodes {
+            let trust = Trust::load(Some(file.path())).unwrap();
+            node.sso.outbound.set_trust(trust);
+        }
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    /// What the page that leads to Duo asks of it.
+    pub(crate) fn request(&self, page: &Answer) -> Value {
+        let link = between(&page.body, "id=\"duo\" href=\"", "\"");
+        let link = link.unwrap_or_else(|| panic!("no way to Duo: {page:?}"));
+        let link = link.replace("&amp;", "&").replace("&#x2f;", "/");
+        let (place, query) = link.split_once('?').unwrap();
+        assert_eq!(place, format!("https://{}/oauth/v1/authorize", self.host));
+        let query = Form::parse(query.as_bytes()).unwrap();
+        let mut request = verified(query.one("request").unwrap().unwrap()).unwrap();
+        assert_eq!(request["aud"], format!("https://{}", self.host));
+        assert_eq!(request["redirect_uri"], "https://sso.example.edu/cas/duo");
+        request["nonce"] = query.one("nonce").unwrap().into();
+        request
+    }
+
+    /// The person confirms. Returns the path to which the browser goes.
+    pub(crate) fn allow(&self, page: &Answer) -> String {
+        self.confirm(&self.request(page))
+    }
+
+    /// The same for a request that a test may have changed.
+    pub(crate) fn confirm(&self, request: &Value) -> String {
+        let now = castor_config::clock::Clock::system().wall_ms() / 1000;
+        let claims = json!({
+            "iss": format!("https://{}/oauth/v1/token", self.host), "aud": CLIENT_ID, "iat": now, "exp": now + 300,
+            "preferred_username": request["duo_uname"], "nonce": request["nonce"],
+            "auth_result": { "result": "allow", "status": "allow" },
+            "auth_context": { "txid": "tx-7", "factor": "duo_push", "reason": "user_approved" },
+        });
+        let mut state = self.state();
+        state.issued += 1;
+        let code = format!("code-{}", state.issued);
+        state.codes.insert(code.clone(), claims);
+        format!("{}&duo_code={code}", back(request))
+    }
+
+    /// The person declines.
+    pub(crate) fn deny(&self, page: &Answer) -> String {
+        format!("{}&error=access_denied", back(&self.request(page)))
+    }
+
+    fn answer(&self, path: &str, form: &Form) -> Option<(u16, Value)> {
+        let mut state = self.state();
+        state.calls += 1;
+        match state.health {
+            Health::Good => {}
+            Health::Down => return Some((503, json!({}))),
+            Health::Silent => return None,
+        }
+        let field = |name| form.one(name).unwrap().unwrap_or_default();
+        let address = format!("https://{}{path}", self.host);
+        let fits = |claims: Value| claims["aud"] == address && claims["iss"] == CLIENT_ID;
+        if !verified(field("client_assertion")).is_some_and(fits) {
+            let says = json!({ "stat": "FAIL", "message": "invalid_client", "message_detail": "bad signature" });
+            return Some((400, says));
+        }
+        if path == "/oauth/v1/health_check" {
+            return Some((200, json!({ "stat": "OK" })));
+        }
+        Some(match state.codes.remove(field("code")) {
+            Some(claims) => (200, json!({ "id_token": signed(&claims) })),
+            None => (400, json!({ "error": "invalid_grant" })),
+        })
+    }
+}
+
+fn back(request: &Value) -> String {
+    let state = request["state"].as_str().unwrap();
+    assert!((22..=1024).contains(&state.len()), "{state}");
+    format!("/cas/duo?state={}", encode(state))
+}
+
+/// Path and form of a request.
+async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Option<(String, Form)> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(stream.read_u8().await.ok()?.into());
+    }
+    let mut body = vec![0; between(&head, "content-length: ", "\r")?.parse().ok()?];
+    stream.read_exact(&mut body).await.ok()?;
+    let path = between(&head, "POST ", " ")?.to_owned();
+    Some((path, Form::parse(&body).ok()?))
+}
+
+fn signature(text: &str) -> String {
+    let key = hmac::Key::new(hmac::HMAC_SHA512, SECRET.as_bytes());
+    BASE64.encode(hmac::sign(&key, text.as_bytes()))
+}
+
+fn signed(claims: &Value) -> String {
+    let parts = [json!({ "alg": "HS512" }).to_string(), claims.to_string()];
+    let text = parts.map(|part| BASE64.encode(part)).join(".");
+    format!("{text}.{}", signature(&text))
+}
+
+fn verified(token: &str) -> Option<Value> {
+    let (text, given) = token.rsplit_once('.')?;
+    let claims = BASE64.decode(text.split_once('.')?.1).ok()?;
+    (given == signature(text)).then(|| serde_json::from_slice(&claims).unwrap())
+}
