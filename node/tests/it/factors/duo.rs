@@ -4,7 +4,7 @@ use super::{
     ACCOUNT, CASUSER, PROFESSOR, PUBLIC_URL, answer_login, give_app, send, signed_in, with_code,
     with_password,
 };
-use crate::util::duo::{CLIENT_ID, Duo, Health, SECRET};
+use crate::util::duo::{Duo, Health};
 use crate::util::sites::{browser, follow, hidden};
 use crate::util::{Answer, Browser, Cluster, Node, Options};
 
@@ -46,14 +46,8 @@ fn options(set: Vec<(&'static str, &'static str)>) -> Options {
 }
 
 fn with(duo: &Duo, more: &[(&'static str, &'static str)]) -> Options {
-    let mut set = vec![
-        PUBLIC_URL,
-        ("http.rest", "true"),
-        ("factors.duo.host", duo.host),
-        ("factors.duo.client_id", CLIENT_ID),
-        ("factors.duo.client_secret", SECRET),
-    ];
-    set.retain(|(key, _)| more.iter().all(|(other, _)| key != other));
+    let mut set = duo.settings();
+    set.extend([PUBLIC_URL, ("http.rest", "true")]);
     set.extend(more);
     options(set)
 }
@@ -243,8 +237,10 @@ async fn a_silent_duo_costs_one_call_and_less_than_five_seconds() {
 
 #[tokio::test]
 async fn a_wrong_secret_opens_nothing_and_the_doctor_says_why() {
-    let wrong = "another-secret-of-forty-characters-to-go";
-    let (cluster, _duo) = scene(&[OPEN, ("factors.duo.client_secret", wrong)]).await;
+    let duo = Duo::start().await;
+    let mut set = duo.settings_with("another-secret-of-forty-characters-to-go");
+    set.extend([PUBLIC_URL, OPEN]);
+    let cluster = start(1, &duo, options(set)).await;
     let node = &cluster.nodes[0];
     let (_, page) = begin(node, &login("open")).await;
     assert_refused(&page, "Something went wrong with Duo");

@@ -8,7 +8,7 @@ use super::application::{
     CONSUMER, REDIRECT_SSO, Stage, WIKI, metadata, now, own_key, redirected, sent, url,
 };
 use crate::factors::{CASUSER, Phone, give_app, with_code, with_password};
-use crate::util::duo::{CLIENT_ID, Duo, Health, SECRET};
+use crate::util::duo::{Duo, Health};
 use crate::util::scene::between;
 use crate::util::sites::browser;
 use crate::util::{Answer, Browser};
@@ -204,13 +204,11 @@ async fn a_definition_demands_a_second_factor_and_lets_nobody_off_in_silence() {
 #[tokio::test]
 async fn duo_is_a_second_factor_and_its_failure_mode_is_none() {
     let duo = Duo::start().await;
-    let settings = vec![
-        ("factors.duo.host", duo.host),
-        ("factors.duo.client_id", CLIENT_ID),
-        ("factors.duo.client_secret", SECRET),
+    let mut settings = duo.settings();
+    settings.extend([
         ("factors.duo.failure_mode", "open"),
         ("factors.demanded_of", "*"),
-    ];
+    ]);
     let stage = Stage::begin((&metadata(WIKI, ""), ""), settings, true).await;
     duo.is_trusted_by(&stage.cluster);
     let (mut jane, factor) = (browser(), request(&[MULTI_FACTOR]));

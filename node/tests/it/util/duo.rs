@@ -1,6 +1,8 @@
 //! A stand-in for Duo: a TLS listener on loopback that checks requests as Duo documents it. It shares no code with Castor's client.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use aws_lc_rs::hmac;
@@ -16,8 +18,8 @@ use super::callback::certificate;
 use super::scene::between;
 use super::{Answer, Cluster};
 
-pub(crate) const CLIENT_ID: &str = "DISTANDIN00000000001";
-pub(crate) const SECRET: &str = "a-secret-of-forty-characters-for-testing";
+const CLIENT_ID: &str = "DISTANDIN00000000001";
+const SECRET: &str = "a-secret-of-forty-characters-for-testing";
 
 /// How the stand-in treats calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,8 +43,9 @@ pub(crate) struct State {
 
 #[derive(Clone)]
 pub(crate) struct Duo {
-    pub(crate) host: &'static str,
-    authority: String,
+    host: &'static str,
+    /// Has the authority and the secret.
+    folder: Arc<tempfile::TempDir>,
     state: Arc<Mutex<State>>,
 }
 
@@ -50,9 +53,11 @@ impl Duo {
     pub(crate) async fn start() -> Self {
         let (authority, acceptor) = certificate("localhost");
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("ca.pem"), authority).unwrap();
         let duo = Self {
             host: format!("localhost:{}", listener.local_addr().unwrap().port()).leak(),
-            authority,
+            folder: Arc::new(folder),
             state: Arc::default(),
         };
         let server = duo.clone();
@@ -74,11 +79,31 @@ impl Duo {
         duo
     }
 
+    /// What lets nodes use it.
+    pub(crate) fn settings(&self) -> Vec<(&'static str, &'static str)> {
+        self.settings_with(SECRET)
+    }
+
+    /// The same with another secret.
+    pub(crate) fn settings_with(&self, secret: &str) -> Vec<(&'static str, &'static str)> {
+        let file = self.folder.path().join("secret");
+        let mut options = std::fs::File::options();
+        let opened = options.create(true).write(true).mode(0o600).open(&file);
+        opened.unwrap().write_all(secret.as_bytes()).unwrap();
+        vec![
+            ("factors.duo.host", self.host),
+            ("factors.duo.client_id", CLIENT_ID),
+            (
+                "factors.duo.client_secret_file",
+                file.display().to_string().leak(),
+            ),
+        ]
+    }
+
     pub(crate) fn is_trusted_by(&self, cluster: &Cluster) {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), &self.authority).unwrap();
+        let file = self.folder.path().join("ca.pem");
         for node in &cluster.nodes {
-            let trust = Trust::load(Some(file.path())).unwrap();
+            let trust = Trust::load(Some(&file)).unwrap();
             node.sso.outbound.set_trust(trust);
         }
     }
