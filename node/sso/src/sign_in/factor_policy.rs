@@ -41,17 +41,16 @@ impl RequestContext<'_> {
             rule = Why::General;
         }
         let Demand { mut wanted, why } = policy.judge(principal, rule);
-        // *Security*: a thief of the password may enrol at Duo in the name of somebody who has never been there.
+        // *Security*: a thief of the password may enrol at Duo in the name of somebody who has never been there. Only a
+        // definition can mean that, since anybody can write `authn_method`.
         let duo = &config.factors.duo;
         let is_doubted = registered.is_some_and(is_site) || (duo.is_set_up() && duo.self_enrolment);
-        let is_named = why == Why::Definition || (why != Why::General && wanted == [Factor::Duo]);
-        if wanted.contains(&Factor::Duo) && is_doubted && !is_named {
-            if is_satisfied(principal, &own_among(&wanted), policy) {
-                return Vec::new();
-            }
-            if self.is_guarded(&principal.id) {
-                wanted = own_among(&wanted);
-            }
+        if wanted.contains(&Factor::Duo)
+            && is_doubted
+            && why != Why::Definition
+            && self.is_guarded(&principal.id)
+        {
+            wanted = own_among(&wanted);
         }
         let is_excused = wanted.contains(&Factor::Duo)
             && registered.is_some_and(|registered| is_excused(principal, registered.id))
@@ -173,7 +172,7 @@ pub(super) fn is_site(registered: &RegisteredService) -> bool {
     registered.id < 0
 }
 
-/// A demand without Duo. If nothing is left, a request has narrowed one for any factor.
+/// A demand without Duo. A request for Duo alone becomes one for any factor.
 fn own_among(wanted: &[Factor]) -> Vec<Factor> {
     let own = wanted.iter().copied().filter(|one| *one != Factor::Duo);
     let own: Vec<Factor> = own.collect();

@@ -5,6 +5,7 @@ use super::{
     with_password,
 };
 use crate::util::duo::{Duo, Health};
+use crate::util::operators::Who;
 use crate::util::sites::{browser, follow, hidden};
 use crate::util::{Answer, Browser, Cluster, Node, Options};
 
@@ -245,8 +246,14 @@ async fn a_wrong_secret_opens_nothing_and_the_doctor_says_why() {
     let (_, page) = begin(node, &login("open")).await;
     assert_refused(&page, "Something went wrong with Duo");
     assert!(audited(&cluster, "MFA_FAILED").contains("message_detail=bad signature"));
-    let (_, picture) = node.operators.json("GET", "/admin/v1/doctor", "").await;
-    assert!(picture["duo_failure"].to_string().contains("bad signature"));
+    let asked = node
+        .operators
+        .ask_at(Who::Socket, "GET", "/admin/v1/doctor", "");
+    let picture: serde_json::Value = serde_json::from_str(&asked.await.1).unwrap();
+    assert!(
+        picture["duo_failure"].to_string().contains("bad signature"),
+        "{picture}"
+    );
     assert_eq!(picture["without_duo"], serde_json::json!(["staff"]));
 }
 
@@ -264,6 +271,12 @@ async fn the_password_alone_sets_up_no_factor_beside_duo() {
     let page = follow(&mut jane, &[&node.router], answer).await;
     let page = send(&mut jane, node, (&page, "/app"), &[]).await;
     assert!(page.body.contains("class=\"secret\""), "{page:?}");
+
+    // Nor does an address get round the factor that somebody has.
+    give_app(node, "casuser", "Phone").await;
+    let (_, page) = begin(node, &(login("portal") + "&authn_method=mfa-duo")).await;
+    assert_refused(&page, ASKS_CODE);
+    assert!(!page.body.contains(OFFERS_DUO));
 }
 
 #[tokio::test]
@@ -343,7 +356,7 @@ async fn missing_attributes_let_nobody_past_duo() {
     let duo = Duo::start().await;
     let options = Options {
         sources: vec![toml::from_str(&source).unwrap()],
-        ..with(&duo, &[("factors.demanded_of", "unit=it")])
+        ..with(&duo, &[OPEN, ("factors.demanded_of", "unit=it")])
     };
     let cluster = start(1, &duo, options).await;
     let node = &cluster.nodes[0];
@@ -353,6 +366,8 @@ async fn missing_attributes_let_nobody_past_duo() {
         .post(&node.router, "/cas/v1/tickets", &fields)
         .await;
     assert_eq!(answer.status, 503);
+    duo.state().health = Health::Down;
+    assert_refused(&begin(node, &login("portal")).await.1, DOWN);
 }
 
 #[tokio::test]

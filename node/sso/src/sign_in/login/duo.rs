@@ -208,13 +208,15 @@ impl RequestContext<'_> {
 
     /// Whether somebody may go on with the password alone while Duo is down.
     ///
-    /// *Security*: not who has a factor that counts here. The attempt may be one for another application, and anybody can narrow a
-    /// demand to Duo with `authn_method`, so neither is believed.
+    /// *Security*: not who has a factor that counts here, nor who is asked only because attributes are missing. The attempt may be
+    /// one for another application, and anybody can narrow a demand to Duo with `authn_method`, so neither is believed.
     fn is_excusable(&self, waiting: &Waiting<'_>) -> bool {
         let registered = waiting.asked.definition_in_force();
         let lacking = self.lacking(registered, &waiting.half.principal());
         let has_other = self.client.authn_method.is_some() || waiting.record.can_meet(&lacking);
-        self.opens_without_duo(registered) && !(waiting.record.is_guarded() && has_other)
+        self.opens_without_duo(registered)
+            && lacking.contains(&Factor::Duo)
+            && !(waiting.record.is_guarded() && has_other)
     }
 
     /// Goes on as the failure mode allows.
