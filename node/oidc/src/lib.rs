@@ -7,6 +7,7 @@
 //! - [`device`]: codes for devices on which nobody can sign in
 //! - [`discovery`]: how a provider describes itself
 //! - [`relying_party`]: what a client reads of that, and when a token counts for it
+//! - [`duo`]: Duo's Universal Prompt
 //!
 //! Nothing here opens a connection, reads a clock or stores anything: times, random texts and expected values are
 //! arguments. So the caller must see to it that a code or an assertion is accepted once. No input from outside panics, and
@@ -17,6 +18,7 @@ pub mod claims;
 pub mod client_authentication;
 pub mod device;
 pub mod discovery;
+pub mod duo;
 pub mod jwk;
 pub mod jws;
 mod parameters;

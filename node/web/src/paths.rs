@@ -10,6 +10,8 @@ pub const CLIENT_REDIRECT: &str = "/clientredirect";
 pub const SP_METADATA: [&str; 2] = ["/sp/{name}/metadata", "/sp/metadata"];
 /// The metadata of these providers.
 pub const SP_PROVIDER_METADATA: [&str; 2] = ["/sp/{name}/idp/metadata", "/sp/idp/metadata"];
+/// Where Duo sends people back to.
+pub const DUO: &str = "/duo";
 /// Signing out.
 pub const LOGOUT: &str = "/logout";
 /// CAS 1 validation.
