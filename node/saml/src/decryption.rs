@@ -127,9 +127,12 @@ impl<'a> Decrypter<'a> {
     }
 }
 
-/// The algorithms that senders may use, for our metadata.
+/// The algorithms that senders may use, for our metadata. CBC is not among them, because it counts only in a signed response.
 pub(crate) fn methods() -> Vec<&'static str> {
-    let ciphers = CIPHERS.into_iter().map(|(uri, _)| uri);
+    let ciphers = CIPHERS
+        .into_iter()
+        .filter(|(_, mode)| matches!(mode, Mode::Gcm(_)));
+    let ciphers = ciphers.map(|(uri, _)| uri);
     ciphers.chain(TRANSPORTS).collect()
 }
 

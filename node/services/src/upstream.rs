@@ -5,7 +5,9 @@
 
 use std::borrow::Cow;
 
-use castor_proto::ticket::{Principal, SessionOwner};
+use castor_config::upstream::Upstreams;
+use castor_proto::ids::WallMs;
+use castor_proto::ticket::{Principal, SessionOwner, Tgt};
 use serde::{Deserialize, Serialize};
 
 use super::{RegisteredService, attributes};
@@ -66,8 +68,12 @@ pub struct Note {
     pub proved_at: Option<u64>,
     /// Whether they did so for this sign-in.
     pub is_fresh: bool,
-    /// The attributes that give no rights in the console; `None` if the name gives none either.
-    pub without_rights: Option<Vec<String>>,
+    /// Whether the person has an account here.
+    pub has_account: bool,
+    /// The attributes that came from the provider.
+    pub added: Vec<String>,
+    /// Whether the provider has proved a second factor. That says nothing about whose the factors here are.
+    pub has_factor: bool,
     /// What the provider needs to sign the person out, sealed.
     pub logout: String,
 }
@@ -111,15 +117,37 @@ pub fn facts(all: &[(String, Vec<String>)]) -> impl Iterator<Item = &(String, Ve
     all.filter(move |(name, _)| is_upstream && FACTS.contains(&name.as_str()))
 }
 
-/// Somebody as the lists of operators see them; `None` if only another provider vouches for them, which gives no rights.
-pub fn for_rights(principal: &Principal) -> Option<Cow<'_, Principal>> {
-    let Some(note) = noted(principal) else {
+/// When the person of a session proved who they are, for checks that it was not long ago. If their provider has not said it, it
+/// may have been at any time.
+pub fn proved_at(session: &Tgt) -> WallMs {
+    match noted(&session.principal) {
+        Some(Note {
+            proved_at: None, ..
+        }) => 0,
+        _ => session.authenticated_at,
+    }
+}
+
+/// Whether the provider has proved a second factor.
+pub fn has_proved_factor(principal: &Principal) -> bool {
+    noted(principal).is_some_and(|note| note.has_factor)
+}
+
+/// Somebody as the lists of operators see them; `None` if their provider gives no rights, or is gone.
+pub fn for_rights<'p>(
+    principal: &'p Principal,
+    providers: &Upstreams,
+) -> Option<Cow<'p, Principal>> {
+    let Some((name, note)) = provider(principal).zip(noted(principal)) else {
         return Some(Cow::Borrowed(principal));
     };
-    let without = note.without_rights?;
+    let table = providers.0.iter().find(|one| one.name == name)?;
+    if table.grants_rights {
+        return Some(Cow::Borrowed(principal));
+    }
     let mut person = principal.clone();
     person
         .attributes
-        .retain(|(name, _)| !without.contains(name));
-    Some(Cow::Owned(person))
+        .retain(|(name, _)| !note.added.contains(name));
+    note.has_account.then_some(Cow::Owned(person))
 }

@@ -6,7 +6,6 @@
 use castor_config::upstream;
 use http::HeaderMap;
 
-use crate::calls::Calls;
 use crate::exchange::{Claims, Failure, Message, invalid};
 use crate::provider::{Provider, secret};
 
@@ -52,7 +51,7 @@ impl Header {
     pub(crate) fn accept(
         &self,
         provider: &Provider,
-        calls: &Calls<'_>,
+
         message: &Message<'_>,
     ) -> Result<Claims, Failure> {
         let Some((headers, peer)) = message.connection else {
@@ -70,11 +69,7 @@ impl Header {
                 "the header {SECRET_HEADER} is missing or wrong"
             )));
         }
-        let mut claims = Claims {
-            // The proxy checks each request.
-            proved_at: Some(calls.now),
-            ..Claims::default()
-        };
+        let mut claims = Claims::default();
         for name in provider.named() {
             let value = only(headers, name)?.filter(|_| !name.eq_ignore_ascii_case(SECRET_HEADER));
             let attribute = value.map(|value| (name.to_owned(), vec![value.to_owned()]));

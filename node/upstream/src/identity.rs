@@ -4,8 +4,8 @@
 //! account, nor one that belongs to another provider.
 
 use castor_authn::{Admission, Chain, Rejection};
-use castor_config::Authn;
-use castor_config::upstream::{Account, HANDLER};
+use castor_config::Config;
+use castor_config::upstream::{Account, HANDLER, Protocol};
 use castor_proto::ticket::Principal;
 use castor_services::attributes::{self, Attributes};
 use castor_services::factors::{Factor, without_marks};
@@ -25,8 +25,8 @@ pub struct Person {
     pub handler: &'static str,
     /// Whether a source of attributes did not answer.
     pub is_incomplete: bool,
-    /// The attributes that give no rights in the console; `None` if the name gives none either.
-    pub without_rights: Option<Vec<String>>,
+    /// The attributes that came from the provider.
+    pub added: Vec<String>,
     /// The id of the second factor for which the sign-in counts.
     pub factor: Option<String>,
 }
@@ -40,30 +40,25 @@ impl Provider {
         &self,
         claims: &Claims,
         people: &Chain,
-        authn: &Authn,
+        config: &Config,
     ) -> Result<Person, Failure> {
         let name = self.name_in(claims)?;
         let settings = &self.settings;
         let found = match settings.account {
             Account::Required => account(&name, people).await,
-            Account::None => self.stranger(&name, people, authn).await,
+            Account::None => self.stranger(&name, people, config).await,
         };
         let (mut principal, handler, is_incomplete) = found.map_err(|it| it.of_user(&name))?;
         let mut added = self.attributes_in(claims);
         added.retain(|(name, _)| attributes::get(&principal.attributes, name).is_none());
-        let names = added.iter().map(|(name, _)| name.clone());
-        let without_rights = match (settings.grants_rights, settings.account) {
-            (true, _) => Some(Vec::new()),
-            (false, Account::Required) => Some(names.collect()),
-            (false, Account::None) => None,
-        };
+        let names = added.iter().map(|(name, _)| name.clone()).collect();
         principal.attributes.extend(added);
         principal.attributes = without_marks(principal.attributes);
         Ok(Person {
             principal,
             handler,
             is_incomplete,
-            without_rights,
+            added: names,
             factor: self.factor_in(claims),
         })
     }
@@ -76,8 +71,14 @@ impl Provider {
             [value] if !value.is_empty() => value,
             values => {
                 let count = values.iter().filter(|value| !value.is_empty()).count();
+                let scopes = match settings.protocol() {
+                    Some(Protocol::Saml(_)) => {
+                        "; a value counts only with a scope that the provider's metadata has, where it has any"
+                    }
+                    _ => "",
+                };
                 let says = format!(
-                    "user: the provider has sent {count} values of {user} that count, not one"
+                    "user: the provider has sent {count} values of {user}, not one{scopes}"
                 );
                 return Err(Cause::Missing.because(says).showing(user));
             }
@@ -125,13 +126,31 @@ impl Provider {
     }
 
     /// Somebody without an account, if the name is free for this provider.
-    async fn stranger(&self, name: &str, people: &Chain, authn: &Authn) -> Result<Found, Failure> {
-        let owner = authn.upstream.owner_of(name).map(|owner| &owner.name);
+    async fn stranger(
+        &self,
+        name: &str,
+        people: &Chain,
+        config: &Config,
+    ) -> Result<Found, Failure> {
+        let owner = config
+            .authn
+            .upstream
+            .owner_of(name)
+            .map(|owner| &owner.name);
         if owner != Some(&self.settings.name) {
             return Err(Cause::NotAllowed.because("the name belongs to another provider"));
         }
-        // The commands of operators take it for the same name without its domain.
-        let mut spellings = vec![name, authn.user_name(name)];
+        // Operators' commands take a name for the same without one of the own domains, and federations get it with one.
+        let mut spellings = vec![name, config.authn.user_name(name)];
+        let is_own = |scope: &str| {
+            config
+                .saml
+                .scopes
+                .iter()
+                .any(|own| own.eq_ignore_ascii_case(scope))
+        };
+        let unscoped = name.rsplit_once('@').filter(|(_, scope)| is_own(scope));
+        spellings.extend(unscoped.map(|(name, _)| name));
         spellings.dedup();
         for spelling in spellings {
             match people.has_name(spelling).await {
@@ -156,7 +175,15 @@ impl Provider {
     /// The attributes that come in, under their names here.
     fn attributes_in(&self, claims: &Claims) -> Attributes {
         let mut found = Attributes::new();
-        for (theirs, ours) in &self.settings.attributes {
+        // Anybody may have typed such an address.
+        let is_doubted =
+            |name: &str| name == "email" && claims.values("email_verified") == ["false"];
+        for (theirs, ours) in self
+            .settings
+            .attributes
+            .iter()
+            .filter(|(name, _)| !is_doubted(name))
+        {
             let mut values = attributes::get(&found, ours).unwrap_or_default().to_vec();
             values.extend_from_slice(claims.values(theirs));
             if !values.is_empty() {

@@ -116,7 +116,8 @@ impl Provider {
 
     /// Whether it can make people prove anew who they are.
     pub fn can_force(&self) -> bool {
-        !matches!(self.speaker, Speaker::GitHub(_))
+        self.settings.counts_as_fresh
+            || !matches!(self.speaker, Speaker::GitHub(_) | Speaker::Header(_))
     }
 
     /// Whether people have a session there, which outlasts a sign-out here.
@@ -212,16 +213,19 @@ impl Provider {
         request: &Request,
         message: &Message<'_>,
     ) -> Result<Claims, Failure> {
-        let claims = match &self.speaker {
+        let mut claims = match &self.speaker {
             Speaker::Oidc(oidc) => in_time(oidc.accept(self, calls, request, message)).await,
             Speaker::GitHub(it) => in_time(it.accept(self, calls, request, message)).await,
             Speaker::Saml(saml) => in_time(saml.accept(self, calls, request, message)).await,
             Speaker::Cas(cas) => in_time(cas.accept(self, calls, request, message)).await,
-            Speaker::Header(header) => header.accept(self, calls, message),
+            Speaker::Header(header) => header.accept(self, message),
         }?;
+        claims.proved_at = claims
+            .proved_at
+            .or(self.settings.counts_as_fresh.then_some(calls.now));
         match request.force && !self.is_fresh(request, &claims) {
             true => Err(Cause::NotFresh.because(
-                "the provider was asked for a new sign-in, and its answer has an older time, or none",
+                "the provider was asked for a new sign-in, and its answer has an older time, or none; see counts_as_fresh",
             )),
             false => Ok(claims),
         }
@@ -230,8 +234,13 @@ impl Provider {
     /// Whether the person has proved who they are since the request began.
     pub fn is_fresh(&self, request: &Request, claims: &Claims) -> bool {
         let began = castor_config::clock::timestamp(request.began);
-        // Providers give whole seconds.
-        let margin = self.skew() + SignedDuration::from_secs(1);
+        // Providers give whole seconds. One that was not asked for a new sign-in gets no benefit of the doubt.
+        let skew = if request.force {
+            self.skew()
+        } else {
+            SignedDuration::ZERO
+        };
+        let margin = skew + SignedDuration::from_secs(1);
         let proved = claims.proved_at;
         proved.is_some_and(|proved| began.duration_since(proved) <= margin)
     }

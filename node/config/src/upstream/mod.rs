@@ -89,6 +89,9 @@ pub struct Upstream {
     pub factors: BTreeMap<String, String>,
     /// The attribute or claim in which it says so. By default the authentication context or `acr`, which Castor can ask for.
     pub factors_in: Option<String>,
+    /// Whether a sign-in counts as one of just now if the provider does not say when it was.
+    #[serde(default)]
+    pub counts_as_fresh: bool,
     /// Whether people who sign out here are signed out there, too.
     #[serde(default)]
     pub sign_out: SignOut,

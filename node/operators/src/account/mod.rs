@@ -36,6 +36,7 @@ use crate::site::{Again, ProvenChange, Site, pending_form, signed_in_request};
 use castor_cluster::tickets::Session;
 use castor_ops::server::Peer;
 use castor_services::factors::{Factor, day_pass_end, is_shown};
+use castor_services::upstream;
 use castor_sso::cas::sites::{ACCOUNT, Entry};
 use castor_sso::factors::kinds;
 use castor_sso::factors::record::FRESH_MS;
@@ -153,7 +154,7 @@ impl Site for Account {
     ) -> Result<Option<Again>, Box<Response>> {
         let tgt = &change.session.tgt;
         let sso = &request.site.sso;
-        let age = sso.tickets.now().saturating_sub(tgt.authenticated_at);
+        let age = sso.tickets.now().saturating_sub(upstream::proved_at(tgt));
         let limit = match change.place.ends_with(add::CONFIRM) {
             true => SETUP_MS,
             false => FRESH_MS,

@@ -14,6 +14,7 @@ use crate::site::{Again, ProvenChange, Site, pending_form};
 use castor_cluster::tickets::Session;
 use castor_config::{self as config, Operator};
 use castor_ops::server::Peer;
+use castor_services::upstream;
 use castor_sso::cas::sites::{CONSOLE, Entry};
 use castor_sso::sign_in::Sso;
 use castor_web::pages::ErrorKind;
@@ -46,8 +47,7 @@ pub(crate) enum Changes {
 impl Role {
     /// The role of a person, if they have one. It is looked up for every request, so that a change counts at once.
     pub(super) fn of(person: &Principal, config: &config::Console) -> Option<Self> {
-        let person = castor_services::upstream::for_rights(person)?;
-        let is_among = |operators: &[Operator]| operators.iter().any(|one| one.is(&person));
+        let is_among = |operators: &[Operator]| operators.iter().any(|one| one.is(person));
         if is_among(&config.admins) {
             return Some(Self {
                 sees_all: true,
@@ -141,7 +141,8 @@ impl Site for Console {
     ) -> Result<Role, Box<Response>> {
         let config = request.context.sso.config.load();
         let person = &session.tgt.principal;
-        let role = Role::of(person, &config.console);
+        let entitled = upstream::for_rights(person, &config.authn.upstream);
+        let role = entitled.and_then(|person| Role::of(&person, &config.console));
         let role = role.ok_or_else(|| Box::new(request.refuse("person", &person.id)))?;
         match page_of(place) {
             // What waits there goes on to its own place.
@@ -162,7 +163,7 @@ impl Site for Console {
             return Err(Box::new(request.refuse("viewer", &tgt.principal.id)));
         }
         let now = request.context.sso.tickets.now();
-        let is_old = now.saturating_sub(tgt.authenticated_at) > PASSWORD_MS;
+        let is_old = now.saturating_sub(upstream::proved_at(tgt)) > PASSWORD_MS;
         Ok(is_old.then_some(Again::Password))
     }
 

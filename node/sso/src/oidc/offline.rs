@@ -49,16 +49,11 @@ impl RequestContext<'_> {
         let person = &mut session.tgt.principal;
         match self.sso.authn.look_again(&person.id).await {
             Ok(Some(now)) => {
-                let provider =
-                    upstream::provider(person).and_then(|it| self.sso.upstreams.find(it));
+                let added = upstream::noted(person).unwrap_or_default().added;
                 let before =
                     std::mem::replace(&mut person.attributes, without_marks(now.attributes));
-                let is_of_provider = |name: &String| {
-                    let mut names = provider
-                        .iter()
-                        .flat_map(|it| it.settings.attributes.values());
-                    upstream::is_mark(name) || names.any(|own| own == name)
-                };
+                let is_of_provider =
+                    |name: &String| upstream::is_mark(name) || added.contains(name);
                 let of_provider = before.iter().filter(|(name, _)| is_of_provider(name));
                 for (name, values) in marks(&before)
                     .chain(upstream::facts(&before))

@@ -6,6 +6,7 @@ use castor_proto::ticket::Principal;
 use crate::sign_in::request::RequestContext;
 use castor_services::contexts::{Context, MULTI_FACTOR, PASSWORD_PROTECTED};
 use castor_services::oidc::names;
+use castor_services::upstream;
 
 impl RequestContext<'_> {
     /// The attributes behind the claims, and the scopes of this installation.
@@ -33,10 +34,12 @@ pub(super) fn acr_or_usual(wanted: &[String], principal: &Principal) -> &'static
 
 /// How somebody proved who they are, in the words of RFC 8176.
 pub(super) fn amr(principal: &Principal) -> &'static [&'static str] {
-    if has_factor(principal) {
-        &["pwd", "mfa"]
-    } else {
-        &["pwd"]
+    // Nobody here knows what another provider has asked for.
+    match (upstream::provider(principal), has_factor(principal)) {
+        (None, true) => &["pwd", "mfa"],
+        (None, false) => &["pwd"],
+        (Some(_), true) => &["mfa"],
+        (Some(_), false) => &[],
     }
 }
 

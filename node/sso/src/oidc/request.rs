@@ -25,6 +25,7 @@ use crate::sign_in::target::{Granted, LoginRefusal, NoTicket, Onward, Protocol, 
 use castor_services::RegisteredService;
 use castor_services::contexts::Context;
 use castor_services::factors::Factor;
+use castor_services::upstream;
 use castor_web::flow::FlowState;
 use castor_web::pages::ErrorKind;
 
@@ -217,7 +218,7 @@ impl Onward for Back {
             sender, request, ..
         } = &self.pending;
         let (name, tgt) = (&self.registered.name, &granted.session.tgt);
-        if !self.fits(context, &tgt.principal, tgt.authenticated_at) {
+        if !self.fits(context, &tgt.principal, upstream::proved_at(tgt)) {
             let again = Pending {
                 force: true,
                 ..self.pending.clone()

@@ -23,6 +23,7 @@ use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::{Granted, LoginRefusal, NoTicket, Onward, Protocol, Target};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::contexts::PASSWORD_PROTECTED;
+use castor_services::upstream;
 use castor_web::flow::FlowState;
 use castor_web::pages::{ErrorKind, ServiceInfo};
 
@@ -191,7 +192,10 @@ impl Answer {
 
 impl Onward for Answer {
     fn send(&self, context: &RequestContext<'_>, granted: &Granted<'_>) -> Response {
-        if self.request.takes(granted.session.tgt.authenticated_at) {
+        if self
+            .request
+            .takes(upstream::proved_at(&granted.session.tgt))
+        {
             return self.assert(context, granted.session);
         }
         // The address of the page has come to a browser with an older session.

@@ -19,7 +19,7 @@ use super::request::{RequestContext, set_cookie};
 use crate::slo::FrontNotice;
 use castor_cluster::tickets::TicketError;
 use castor_web::cookies;
-use castor_web::pages::{ErrorKind, StillSignedIn};
+use castor_web::pages::{ErrorKind, ProviderSession};
 use castor_web::paths::SAML_REDIRECT_SLO;
 
 /// How long an application may keep the browser.
@@ -62,9 +62,9 @@ struct Round {
     confirmed: bool,
     /// Names of the applications where the browser has been.
     visited: Vec<String>,
-    /// The provider at which the person is still signed in.
+    /// The session of the person at their provider.
     #[serde(default)]
-    upstream: Option<StillSignedIn>,
+    upstream: Option<ProviderSession>,
 }
 
 impl RequestContext<'_> {
@@ -127,11 +127,11 @@ impl RequestContext<'_> {
     }
 
     /// The same after the person's provider. `still` says that it did not sign them out.
-    pub(super) async fn next_stop_after(&self, still: Option<StillSignedIn>) -> Response {
-        self.go_on(still.is_none(), still).await
+    pub(super) async fn next_stop_after(&self, still: Option<ProviderSession>) -> Response {
+        self.go_on(true, still).await
     }
 
-    async fn go_on(&self, is_told: bool, still: Option<StillSignedIn>) -> Response {
+    async fn go_on(&self, is_told: bool, still: Option<ProviderSession>) -> Response {
         let mut ids = cookies::values(self.headers, cookies::ROUND);
         let id = ids.next().and_then(|id| TicketId::parse(id).ok());
         let state = match id {
@@ -165,7 +165,18 @@ impl RequestContext<'_> {
                 round.untold = true;
                 continue;
             };
-            round.visited.push(name.clone());
+            let before = round.visited.len();
+            match errand_stop(&errand) {
+                None => round.visited.push(name.clone()),
+                Some(_) => {
+                    let title = name.clone();
+                    round.upstream = Some(ProviderSession {
+                        title,
+                        url: None,
+                        has_ended: true,
+                    });
+                }
+            }
             return match self.keep_round(&round).await {
                 Ok(id) => {
                     let mut response = self.go_to(stop);
@@ -173,7 +184,7 @@ impl RequestContext<'_> {
                     response
                 }
                 Err(error) => {
-                    round.visited.pop();
+                    round.visited.truncate(before);
                     round.left.insert(0, (name, errand));
                     let visited = std::mem::take(&mut round.visited);
                     let outcome = Outcome::ended(round.partial, visited);

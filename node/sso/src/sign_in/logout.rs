@@ -17,7 +17,7 @@ use castor_cluster::tickets::{Found, TicketError};
 use castor_ops::audit::Action;
 use castor_web::cookies::{self, Presented};
 use castor_web::headers::Needs;
-use castor_web::pages::{ErrorKind, Page, SignedOutPage, StillSignedIn, ToldByBrowser};
+use castor_web::pages::{ErrorKind, Page, ProviderSession, SignedOutPage, ToldByBrowser};
 use castor_web::paths::LOGOUT;
 use castor_web::proof;
 
@@ -41,8 +41,8 @@ pub(crate) struct Outcome {
     pub(crate) front: Vec<FrontNotice>,
     /// Names of applications where the browser has been to sign out.
     pub(crate) visited: Vec<String>,
-    /// The provider at which the person is still signed in.
-    pub(crate) upstream: Option<StillSignedIn>,
+    /// The session of the person at their provider.
+    pub(crate) upstream: Option<ProviderSession>,
 }
 
 impl Outcome {
@@ -68,6 +68,8 @@ pub(crate) enum Way {
     Browser,
     /// A browser that comes from the person's provider, where it has signed out.
     FromProvider,
+    /// The server of that provider.
+    ByProvider,
     Program,
 }
 
@@ -112,7 +114,13 @@ impl RequestContext<'_> {
         let ended = self.sso.tickets.end_session(id).await?;
         if ended.existed {
             let who = principal.as_ref().map(|principal| principal.id.as_str());
-            self.audit(Action::TicketGrantingTicketDestroyed, who, id.masked());
+            let what = match way {
+                Way::Browser | Way::Program => id.masked(),
+                Way::FromProvider | Way::ByProvider => {
+                    format!("{} signed out at its provider", id.masked())
+                }
+            };
+            self.audit(Action::TicketGrantingTicketDestroyed, who, what);
         }
         let partial = ended.existed && ended.missing > 0;
         let end = SessionEnd {
@@ -124,7 +132,7 @@ impl RequestContext<'_> {
         };
         let left = match way {
             Way::Browser | Way::FromProvider => self.sso.slo.tell_with_browser(end).await,
-            Way::Program => {
+            Way::Program | Way::ByProvider => {
                 self.sso.slo.tell(end);
                 ForBrowser::default()
             }

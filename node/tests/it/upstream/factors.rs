@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::stage::*;
 use crate::factors::{give_app, with_code};
-use crate::util::{Browser, Options};
+use crate::util::{Browser, Options, sites};
 
 async fn stage(rules: &str) -> Stage {
     let policy =
@@ -106,5 +106,37 @@ async fn a_claim_that_cannot_be_asked_for_counts_too() {
     let page = stage
         .sign_in(&mut Browser::new(), ("a", &vault), json!({ "acr": "gold" }))
         .await;
-    assert_refused(&page, "otpauth://");
+    assert_eq!(
+        parameter(&page, "prompt").as_deref(),
+        Some("login"),
+        "no factor, and no time"
+    );
+}
+
+#[tokio::test]
+async fn a_factor_of_yesterday_is_asked_for_anew() {
+    let stage = stage(STRANGERS).await;
+    let yesterday = Clock::system().wall_ms() / 1000 - 86_400;
+    let claims = json!({ "acr": "gold", "auth_time": yesterday });
+    let again = stage
+        .sign_in(&mut Browser::new(), ("a", &login_for("vault")), claims)
+        .await;
+    let asked = ["prompt", "acr_values"].map(|name| parameter(&again, name).unwrap());
+    assert_eq!(asked, ["login", "gold"]);
+}
+
+#[tokio::test]
+async fn a_sign_in_without_a_time_changes_no_factors_unless_it_counts_as_fresh() {
+    for counts in [false, true] {
+        let stage = stage(&format!("{STRANGERS}, counts_as_fresh = {counts}")).await;
+        let mut browser = sites::browser();
+        stage.sign_in(&mut browser, ("a", LOGIN), json!({})).await;
+        let first = browser.get(stage.node(0), "/cas/account").await;
+        let page = sites::follow(&mut browser, &[stage.node(0)], first).await;
+        let token = [("token", sites::hidden(&page, "/account/app\"", "token"))];
+        let answer = browser
+            .post(stage.node(0), "/cas/account/app", &token)
+            .await;
+        assert_eq!(answer.body.contains("otpauth://"), counts, "{answer:?}");
+    }
 }

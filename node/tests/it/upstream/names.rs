@@ -66,11 +66,16 @@ async fn a_mail_address_counts_only_if_it_is_verified_and_the_providers_own() {
 #[tokio::test]
 async fn somebody_without_an_account_gets_no_name_of_another() {
     let plain = oidc("a", r#"user = "name", prefix = "", account = "none""#);
-    let stage = Stage::with(&[plain, oidc("b", STRANGERS)]).await;
+    let options = Options {
+        set: vec![("saml.scopes", "example.edu")],
+        ..Options::default()
+    };
+    let stage = Stage::start(1, &[plain, oidc("b", STRANGERS)], options).await;
     for (name, says) in [
         ("casuser", "has an account here"),
         ("CasUser", "has an account here"),
         ("former", "has an account here"),
+        ("casuser@example.edu", "has an account here"),
         (" casuser", "cannot be used here"),
         ("b:4711", "cannot be used here"),
     ] {
@@ -85,6 +90,20 @@ async fn somebody_without_an_account_gets_no_name_of_another() {
         .sign_in(&mut Browser::new(), A, json!({ "name": "ada" }))
         .await;
     assert_eq!(stage.user(&back).await, "ada");
+}
+
+#[tokio::test]
+async fn a_mail_address_that_is_said_to_be_unverified_does_not_come_in() {
+    let stage = Stage::with(&[oidc(
+        "a",
+        &format!(r#"{STRANGERS}, attributes.email = "mail""#),
+    )])
+    .await;
+    for verified in [true, false] {
+        let claims = json!({ "email": "rector@example.edu", "email_verified": verified });
+        let back = stage.sign_in(&mut Browser::new(), A, claims).await;
+        assert_eq!(stage.validated(&back).await.contains("rector"), verified);
+    }
 }
 
 /// A directory that does not answer.

@@ -128,6 +128,20 @@ async fn an_answer_in_another_browser_begins_a_new_sign_in_once() {
 }
 
 #[tokio::test]
+async fn somebody_whose_attempt_is_gone_still_reaches_the_application() {
+    let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
+    let mut browser = Browser::new();
+    let away = stage.leave(&mut browser, "a", LOGIN).await;
+    let url = stage.confirm("a", &away, &json!({}));
+    Browser::new().get(stage.node(0), &url).await;
+    let again = browser.get(stage.node(0), &url).await;
+    let back = browser
+        .get(stage.node(0), &stage.confirm("a", &again, &json!({})))
+        .await;
+    assert!(back.header("location").starts_with(APP), "{back:?}");
+}
+
+#[tokio::test]
 async fn a_double_click_leads_on() {
     let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
     let mut browser = Browser::new();

@@ -182,7 +182,10 @@ async fn a_response_counts_once_in_the_cluster_even_with_its_cookie() {
         learnt.contains("<cas:user>ada@a.edu<") && learnt.contains("staff@a.edu"),
         "{learnt}"
     );
-    assert!(!learnt.contains("b.edu"), "{learnt}");
+    assert!(
+        !learnt.contains("b.edu") && learnt.contains("isFromNewLogin>false"),
+        "{learnt}"
+    );
 
     stage.cluster.net.leave(&stage.cluster.nodes[0].member);
     // After 0, 4, 6 and 60 seconds. For the first five, the cookie makes it a double click.

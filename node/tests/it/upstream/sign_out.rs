@@ -33,7 +33,7 @@ async fn the_last_page_offers_the_provider_and_signs_nobody_in_again() {
     assert_eq!(back, format!("https://sso.example.edu{ENDPOINT}"));
     let last = browser.get(stage.node(0), ENDPOINT).await.body;
     assert!(
-        last.contains("You are signed out") && !last.contains("still signed in"),
+        last.contains("also signed out at a") && !last.contains("still signed in"),
         "{last}"
     );
 

@@ -222,11 +222,13 @@ impl Saml {
             NotAccepted::Request => Cause::Lost.because(error),
             _ => invalid(error),
         })?;
+        // Keycloak gives the time of its answer, also for a session of yesterday. So only an earlier time says anything.
+        let is_past = |time: &Timestamp| calls.now.duration_since(*time) > provider.skew();
         let (session, aliases) = logout::session(provider, &remote, &signed_in);
         Ok(Claims {
             attributes: attributes::that_count(provider, &remote, &signed_in),
             context: Some(signed_in.authn_context).filter(|class| !class.is_empty()),
-            proved_at: Some(signed_in.authn_instant),
+            proved_at: Some(signed_in.authn_instant).filter(|time| request.force || is_past(time)),
             is_mail_unverified: false,
             session,
             aliases,

@@ -33,7 +33,7 @@ pub use factor::{
 pub use password::{ExpiringPage, NewPasswordPage, NotTaken, PasswordEnd};
 pub(super) use rehearsal::rehearse;
 pub use signed_out::{SignedOutPage, ToldByBrowser};
-pub use upstream::{StillSignedIn, UpstreamPage, WayIn};
+pub use upstream::{ProviderSession, UpstreamPage, WayIn};
 
 /// Why the login form is shown again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use minijinja::context;
 use minijinja::value::{Serde, Value};
 use serde::Serialize;
 
-use super::{Page, StillSignedIn};
+use super::{Page, ProviderSession};
 #[cfg(test)]
 use crate::language::LanguageWishes;
 use crate::messages::Texts;
@@ -25,8 +25,8 @@ pub struct SignedOutPage {
     pub visited: Vec<String>,
     /// Where the browser goes next.
     pub continue_url: Option<String>,
-    /// The provider at which the person is still signed in.
-    pub upstream: Option<StillSignedIn>,
+    /// The session of the person at their provider.
+    pub upstream: Option<ProviderSession>,
 }
 
 /// An application that gets a front-channel logout request.

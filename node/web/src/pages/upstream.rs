@@ -21,13 +21,15 @@ pub struct WayIn {
     pub is_last: bool,
 }
 
-/// A provider at which somebody is still signed in.
+/// The session at their provider of somebody who has signed out here.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
-pub struct StillSignedIn {
+pub struct ProviderSession {
     /// What people call the provider.
     pub title: String,
     /// The address that signs out there.
     pub url: Option<String>,
+    /// Whether the browser has been there to sign out.
+    pub has_ended: bool,
 }
 
 /// Says why a sign-in at a provider has failed, or that a trial is over.
@@ -68,10 +70,15 @@ pub(super) fn ways(ways: &[WayIn], texts: &Texts) -> Vec<Value> {
     ways.iter().map(way).collect()
 }
 
-impl StillSignedIn {
+impl ProviderSession {
     pub(super) fn context(&self, texts: &Texts) -> Value {
+        let key = match self.has_ended {
+            true => "signed_out_upstream_too",
+            false => "signed_out_upstream",
+        };
         context! {
-            text => naming(texts, "signed_out_upstream", &self.title),
+            has_ended => self.has_ended,
+            text => naming(texts, key, &self.title),
             action => naming(texts, "signed_out_upstream_action", &self.title),
             url => self.url.as_deref(),
         }
@@ -123,9 +130,10 @@ fn with_ways(without_password: bool) -> Page {
 fn still_signed_in() -> Page {
     Page::SignedOut(Box::new(SignedOutPage {
         had_session: true,
-        upstream: Some(StillSignedIn {
+        upstream: Some(ProviderSession {
             title: "Example".into(),
             url: Some(SAMPLE_URL.into()),
+            has_ended: false,
         }),
         ..SignedOutPage::default()
     }))

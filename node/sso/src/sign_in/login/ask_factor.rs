@@ -19,6 +19,7 @@ use castor_cluster::tickets::Session;
 use castor_config::words::hexadecimal;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::factors::{Factor, note};
+use castor_services::upstream;
 use castor_web::client_ip;
 use castor_web::cookies;
 use castor_web::headers::Needs;
@@ -111,7 +112,11 @@ impl RequestContext<'_> {
     /// open must not set one up. Beside Duo nobody can do that at the login page.
     fn known_by(&self, session: &Session) -> Option<Authenticated> {
         let tgt = &session.tgt;
-        let age = self.sso.tickets.now().saturating_sub(tgt.authenticated_at);
+        let age = self
+            .sso
+            .tickets
+            .now()
+            .saturating_sub(upstream::proved_at(tgt));
         if age > FRESH_MS && !self.has_duo() && !self.is_guarded(&tgt.principal.id) {
             return None;
         }

@@ -81,7 +81,8 @@ impl RequestContext<'_> {
         } = known;
         let who = principal.id.clone();
         let earlier = earlier.or_else(|| self.proved_earlier(&principal));
-        if let Some(factors) = self.sso.factors.as_ref().filter(|_| is_shown(&principal)) {
+        let has_shown_own = is_shown(&principal) && !upstream::has_proved_factor(&principal);
+        if let Some(factors) = self.sso.factors.as_ref().filter(|_| has_shown_own) {
             self.bind(factors, &who);
         }
         let target = asked.target.as_ref();

@@ -288,7 +288,7 @@ impl RequestContext<'_> {
     pub(crate) fn is_enough(&self, session: &Session, registered: &RegisteredService) -> bool {
         let facts = SessionFacts {
             principal: &session.tgt.principal,
-            authenticated_at: session.tgt.authenticated_at,
+            authenticated_at: castor_services::upstream::proved_at(&session.tgt),
             last_used: session.last_used,
             now: self.sso.tickets.now(),
         };

@@ -13,6 +13,7 @@ use castor_authn::Identity;
 use castor_cluster::tickets::Session;
 use castor_services::RegisteredService;
 use castor_services::factors::{Factor, is_shown};
+use castor_services::upstream;
 use castor_web::pages::{ErrorKind, FactorNotice};
 use castor_web::paths::ACCOUNT;
 
@@ -32,7 +33,9 @@ impl RequestContext<'_> {
     pub(super) async fn is_unclear(&self, target: Option<&Target>, session: &Session) -> bool {
         let tgt = &session.tgt;
         let site = target.filter(|target| is_site(&target.registered));
-        let Some(site) = site.filter(|_| !is_shown(&tgt.principal)) else {
+        let Some(site) = site
+            .filter(|_| !is_shown(&tgt.principal) || upstream::has_proved_factor(&tgt.principal))
+        else {
             return false;
         };
         let whose = self.whose(&tgt.principal.id, &tgt.handler).await;

@@ -19,6 +19,7 @@ use crate::sign_in::target::{NoTicket, Target};
 use castor_cluster::tickets::Session;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::access::Access;
+use castor_services::upstream;
 use castor_web::cookies;
 use castor_web::flow::FlowState;
 use castor_web::headers::Needs;
@@ -70,7 +71,7 @@ impl RequestContext<'_> {
         if registered.access(&tgt.principal, &tgt.handler, &self.asking()) != Access::Granted {
             return None;
         }
-        let disclosed = self.not_allowed(target, &tgt.principal, tgt.authenticated_at);
+        let disclosed = self.not_allowed(target, &tgt.principal, upstream::proved_at(tgt));
         match (disclosed.await, consent) {
             (Some(disclosed), Consent::Given(shown)) if shown == Some(disclosed.digest()) => {
                 self.allow(&tgt.principal.id, &disclosed).await;

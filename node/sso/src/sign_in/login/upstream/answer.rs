@@ -12,12 +12,21 @@ use super::super::let_in::{Authenticated, Wishes};
 use super::super::warn::Consent;
 use super::attempt::Attempt;
 use crate::factors::record::FRESH_MS;
-use crate::sign_in::request::RequestContext;
+use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_config::upstream::HANDLER;
 use castor_ops::audit::Action;
 use castor_services::factors::note;
 use castor_services::upstream::{self, Note};
 use castor_web::cookies;
+
+/// For what a provider is asked once more.
+enum Need {
+    Nothing,
+    /// One of these ways of signing in.
+    Contexts(Vec<String>),
+    /// A new sign-in.
+    Force,
+}
 
 impl RequestContext<'_> {
     /// Answers the return from a provider, or from the discovery service of a federation.
@@ -30,9 +39,7 @@ impl RequestContext<'_> {
         let (attempt, is_own) = match taken {
             Ok(Some(taken)) => taken,
             Ok(None) => {
-                return self
-                    .without_attempt(provider, state.as_deref(), entity)
-                    .await;
+                return self.unasked(provider, state.as_deref(), entity).await;
             }
             Err(error) => return self.ticket_error(error),
         };
@@ -56,7 +63,6 @@ impl RequestContext<'_> {
                 Some(entity) => {
                     let mut chosen = attempt;
                     chosen.request.entity = Some(entity);
-                    self.sso.upstreams.starts().end(self.own_address());
                     return context.send_to(provider, &asked, chosen).await;
                 }
                 None => Cause::Cancelled.because("nobody was chosen at the discovery service"),
@@ -79,14 +85,17 @@ impl RequestContext<'_> {
     }
 
     /// Nobody has asked for this answer, or it comes late or for the second time.
-    async fn without_attempt(
+    async fn unasked(
         &self,
         provider: &Provider,
         state: Option<&str>,
         entity: Option<String>,
     ) -> Response {
-        let asked = LoginRequest::default();
-        if self.session_of(&self.presented()).await.0.is_some() {
+        let flow = state.and_then(|state| self.spare_flow(state));
+        let asked = flow
+            .and_then(|flow| self.asked(flow, false).ok())
+            .unwrap_or_default();
+        if !asked.flow.renew && self.session_of(&self.presented()).await.0.is_some() {
             return self.by_cookie(&asked, Consent::NotAsked).await;
         }
         let mut attempt = Attempt::lost(state);
@@ -111,7 +120,7 @@ impl RequestContext<'_> {
             _ => return self.failed_at(provider, (asked, &attempt), failure, None),
         }
         let (name, why) = (provider.name(), &failure.detail);
-        tracing::debug!(provider = name, why, "a sign-in begins again");
+        tracing::info!(provider = name, why, "a sign-in begins again");
         self.send_to(provider, asked, attempt).await
     }
 
@@ -121,15 +130,12 @@ impl RequestContext<'_> {
         (asked, mut attempt): (&LoginRequest, Attempt),
         claims: Claims,
     ) -> Response {
-        self.sso.upstreams.starts().end(self.own_address());
         let config = self.sso.config.load_full();
-        let found = provider
-            .identify(&claims, &self.sso.authn, &config.authn)
-            .await;
+        let found = provider.identify(&claims, &self.sso.authn, &config).await;
         if let Some(id) = attempt.trial.take() {
             return self.end_trial(provider, id, trial(claims, found));
         }
-        let person = match found {
+        let mut person = match found {
             Ok(person) => person,
             Err(failure) => {
                 return self.failed_at(provider, (asked, &attempt), failure, claims.help);
@@ -139,10 +145,39 @@ impl RequestContext<'_> {
             Some(entity) => format!("{} ({entity}): accepted", provider.name()),
             None => format!("{}: accepted", provider.name()),
         };
+        let age = claims
+            .proved_at
+            .map(|date| self.date().duration_since(date).as_millis());
+        let age = age.map(|age| u64::try_from(age).unwrap_or(0));
+        // The provider repeats what was shown at its sign-in, however long ago that was.
+        let is_old = |_: &mut String| age.is_some_and(|age| config.factors.are_old(age));
+        let had_factor = person.factor.take_if(is_old).is_some();
         let factor = person.factor.clone();
         let known = self.authenticated(provider, &attempt, &claims, person);
-        if self.asks_for_more(provider, (asked, &mut attempt), &known) {
-            return self.send_to(provider, asked, attempt).await;
+        match self.need(provider, (asked, &attempt), &known, (age, had_factor)) {
+            Need::Nothing => {}
+            Need::Contexts(contexts) => {
+                (attempt.request.contexts, attempt.has_demanded) = (contexts, true);
+                return self.send_to(provider, asked, attempt).await;
+            }
+            Need::Force if provider.can_force() => {
+                attempt.request.force = true;
+                return self.send_to(provider, asked, attempt).await;
+            }
+            Need::Force => {
+                let says = "a first second factor needs a new sign-in, which this provider cannot prove; give the person a \
+                            pass, or see counts_as_fresh";
+                return self.failed_at(
+                    provider,
+                    (asked, &attempt),
+                    Cause::NotFresh.because(says),
+                    None,
+                );
+            }
+        }
+        // The way over a discovery service has begun twice.
+        for _ in 0..=usize::from(attempt.request.entity.is_some()) {
+            self.sso.upstreams.starts().end(self.own_address());
         }
         let who = Some(known.principal.id.as_str());
         self.sso.upstreams.count_end(provider, None, self.date());
@@ -152,7 +187,9 @@ impl RequestContext<'_> {
             let what = format!("{factor}, at {}", provider.name());
             self.audit(Action::SecondFactorShown, who, what);
         }
-        self.signed_in(asked, known).await
+        let mut response = self.signed_in(asked, known).await;
+        set_cookie(&mut response, self.forget_spare_flow());
+        response
     }
 
     /// The person with all that their session keeps of this sign-in.
@@ -168,7 +205,9 @@ impl RequestContext<'_> {
         let noted = Note {
             proved_at: proved_at.map(|date| u64::try_from(date).unwrap_or(0)),
             is_fresh: provider.is_fresh(&attempt.request, claims),
-            without_rights: person.without_rights,
+            has_account: person.handler != HANDLER,
+            added: person.added,
+            has_factor: person.factor.is_some(),
             logout: self.seal_remote_session(&claims.session),
         };
         upstream::note(
@@ -193,30 +232,28 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Whether the provider is asked once more, now that Castor knows who it is. `attempt` then says for what.
-    fn asks_for_more(
+    /// What is missing now that Castor knows who it is. `age` is that of the sign-in at the provider, in milliseconds, and
+    /// `had_factor` says that its factor is too old.
+    fn need(
         &self,
         provider: &Provider,
-        (asked, attempt): (&LoginRequest, &mut Attempt),
+        (asked, attempt): (&LoginRequest, &Attempt),
         known: &Authenticated,
-    ) -> bool {
+        (age, had_factor): (Option<u64>, bool),
+    ) -> Need {
         let mut person = known.principal.clone();
         self.let_off(&mut person);
-        if let Some(contexts) = self
-            .demand(provider, asked, &person)
-            .filter(|_| !attempt.has_demanded)
-        {
-            (attempt.request.contexts, attempt.has_demanded) = (contexts, true);
-            return true;
+        let registered = asked.target.as_ref().map(|target| &*target.registered);
+        if self.lacking(registered, &person).is_empty() || self.is_guarded(&person.id) {
+            return Need::Nothing;
         }
         // Whoever sits at a browser that was left open must not set up a first factor.
-        let registered = asked.target.as_ref().map(|target| &*target.registered);
-        let sets_up = !self.lacking(registered, &person).is_empty() && !self.is_guarded(&person.id);
-        let proved_at = upstream::noted(&person).and_then(|noted| noted.proved_at);
-        let is_old = proved_at.is_some_and(|date| date + FRESH_MS < self.sso.tickets.date_now());
-        let forces = sets_up && is_old && !attempt.request.force;
-        attempt.request.force |= forces;
-        forces
+        let may_not_set_up = !self.has_duo() && age.is_none_or(|age| age > FRESH_MS);
+        match self.demand(provider, asked, &person) {
+            Some(contexts) if !attempt.has_demanded => Need::Contexts(contexts),
+            _ if (had_factor || may_not_set_up) && !attempt.request.force => Need::Force,
+            _ => Need::Nothing,
+        }
     }
 }
 

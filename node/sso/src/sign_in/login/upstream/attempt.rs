@@ -12,7 +12,7 @@ use super::super::attempt::{ATTEMPT_COOKIE, attempt_cookie, digest};
 use super::super::warn::Consent;
 use super::super::{LoginRequest, asked_by_query};
 use super::KNOWN_AS;
-use super::ways::anybody;
+use super::ways::{self, anybody};
 use crate::sign_in::request::{ClientInfo, RequestContext, set_cookie};
 use castor_cluster::tickets::{Session, TicketError};
 use castor_config::words::hexadecimal;
@@ -25,6 +25,11 @@ use castor_web::{cookies, form};
 const LIFE: Duration = Duration::from_secs(20 * 60);
 /// Ends the state of an attempt that Castor has begun by itself. It is not in the ticket, which may be what gets lost.
 const AGAIN: &str = "_again";
+/// The cookie with a copy of what the latest attempt was for, and its longest value in bytes. It leads to the application if the
+/// ticket is gone: that ends with the processes that keep it, as in an upgrade.
+const SPARE: &str = "__Host-CASAWAY";
+const SPARE_MAX: usize = 2048;
+const SPARE_LIFE_S: u32 = 3600;
 /// The parameter of a link for `castor accounts test --upstream`, and the most characters of its value.
 const TRIAL: &str = "trial";
 const TRIAL_MAX: usize = 64;
@@ -162,6 +167,12 @@ impl RequestContext<'_> {
                 let mut response = self.hop(hop, &self.title_of(provider));
                 set_cookie(&mut response, attempt_cookie(&cookie));
                 set_cookie(&mut response, self.forget_signed_out());
+                let spare = format!("{}.{}", digest(&attempt.request.state), attempt.flow);
+                let spare = (spare.len() <= SPARE_MAX).then_some(spare);
+                set_cookie(
+                    &mut response,
+                    spare.and_then(|it| ways::cookie(SPARE, &it, Some(SPARE_LIFE_S))),
+                );
                 response
             }
             Err(failure) => self.failed_at(provider, (asked, &attempt), failure, None),
@@ -235,9 +246,24 @@ impl RequestContext<'_> {
 
     /// The parameters of the login request with which an attempt began.
     pub(super) fn flow_of_attempt(&self, attempt: &Attempt) -> FlowState {
-        let tickets = &self.sso.tickets;
-        // The ticket has a life of its own.
-        let opened = FlowState::open(&attempt.flow, &tickets.keyring(), tickets.now(), u64::MAX);
-        opened.unwrap_or_default()
+        self.opened_flow(&attempt.flow).unwrap_or_default()
+    }
+
+    /// The same for an attempt that is lost, if it was the latest of this browser.
+    pub(super) fn spare_flow(&self, state: &str) -> Option<FlowState> {
+        let spare = cookies::values(self.headers, SPARE).next()?;
+        let (_, flow) = spare
+            .split_once('.')
+            .filter(|(of, _)| *of == digest(state))?;
+        self.opened_flow(flow)
+    }
+
+    pub(super) fn forget_spare_flow(&self) -> Option<http::HeaderValue> {
+        self.forget(SPARE)
+    }
+
+    fn opened_flow(&self, sealed: &str) -> Option<FlowState> {
+        let (tickets, life) = (&self.sso.tickets, u64::from(SPARE_LIFE_S) * 1000);
+        FlowState::open(sealed, &tickets.keyring(), tickets.now(), life).ok()
     }
 }

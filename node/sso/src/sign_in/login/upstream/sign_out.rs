@@ -18,7 +18,7 @@ use castor_config::words::hexadecimal;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::upstream;
 use castor_web::cookies::Presented;
-use castor_web::pages::{ErrorKind, StillSignedIn};
+use castor_web::pages::{ErrorKind, ProviderSession};
 use castor_web::{headers, purpose};
 
 const CONTEXT: &[u8] = b"session at a provider";
@@ -60,6 +60,15 @@ fn visit(title: String, hop: Hop) -> FrontNotice {
         name: title,
         url: String::new(),
         framed: false,
+    }
+}
+
+/// A session at a provider that goes on; `url` ends it.
+fn going_on(title: String, url: Option<String>) -> ProviderSession {
+    ProviderSession {
+        title,
+        url,
+        has_ended: false,
     }
 }
 
@@ -116,7 +125,7 @@ impl RequestContext<'_> {
                 // The message is written at the click, which may come much later.
                 let own = provider.logout_url(base(&self.sso.config.load()));
                 let url = hop.map(|_| format!("{own}&{SESSION}={}", noted.logout));
-                outcome.upstream = Some(StillSignedIn { title, url });
+                outcome.upstream = Some(going_on(title, url));
             }
         }
     }
@@ -128,12 +137,12 @@ impl RequestContext<'_> {
         let Some(sealed) = message.one(SESSION) else {
             let still = provider.has_refused_logout(message);
             return self
-                .next_stop_after(still.then_some(StillSignedIn { title, url: None }))
+                .next_stop_after(still.then_some(going_on(title, None)))
                 .await;
         };
         match self.way_out(provider, sealed).await {
             Some(hop) => outcome.front.push(visit(title, hop)),
-            None => outcome.upstream = Some(StillSignedIn { title, url: None }),
+            None => outcome.upstream = Some(going_on(title, None)),
         }
         self.leave(outcome, None).await
     }
@@ -146,6 +155,14 @@ impl RequestContext<'_> {
         message: &Message<'_>,
         method: &Method,
     ) -> Response {
+        // Anybody can name an unknown member of a federation, which is then looked up.
+        let (starts, is_counted) = (
+            self.sso.upstreams.starts(),
+            provider.settings.is_federation(),
+        );
+        if is_counted && !starts.begin(self.own_address(), 0) {
+            return self.error_as(StatusCode::TOO_MANY_REQUESTS, ErrorKind::Busy);
+        }
         let config = self.sso.config.load_full();
         let logout = match provider
             .logout(&self.calls(&config), message, &self.random_id())
@@ -163,6 +180,9 @@ impl RequestContext<'_> {
                 return self.error(ErrorKind::Request);
             }
         };
+        if is_counted {
+            starts.end(self.own_address());
+        }
         let title = self.title_of(provider);
         let presented = self.presented();
         let can_go_round = logout.answer.is_some() && purpose::is_meant(method, self.headers);
@@ -172,7 +192,7 @@ impl RequestContext<'_> {
             let way = if is_own {
                 Way::FromProvider
             } else {
-                Way::Program
+                Way::ByProvider
             };
             match self.end(&Presented::Elsewhere { id }, way, None).await {
                 Ok(outcome) if is_own => own = Some(outcome),

@@ -49,7 +49,7 @@ impl Choose {
 }
 
 /// `seconds` is `None` for a cookie that lasts until the browser closes.
-fn cookie(name: &str, value: &str, seconds: Option<u32>) -> Option<HeaderValue> {
+pub(super) fn cookie(name: &str, value: &str, seconds: Option<u32>) -> Option<HeaderValue> {
     let life = seconds.map(|seconds| format!("; Max-Age={seconds}"));
     let life = life.unwrap_or_default();
     HeaderValue::try_from(format!(
@@ -178,7 +178,7 @@ impl RequestContext<'_> {
         self.forget(SIGNED_OUT)
     }
 
-    fn forget(&self, name: &str) -> Option<HeaderValue> {
+    pub(super) fn forget(&self, name: &str) -> Option<HeaderValue> {
         let mut sent = cookies::values(self.headers, name);
         sent.next().and_then(|_| cookie(name, "", Some(0)))
     }
