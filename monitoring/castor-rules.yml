@@ -192,6 +192,24 @@ groups:
           summary: Castor gets no new SAML metadata from a server.
           description: "{{ $labels.instance }} cannot fetch the metadata of a federation or an application, or has to refuse it."
           runbook_url: docs/operating/monitoring.md#castorsamlmetadatanotrenewed
+      # A node fetches it every hour, and after a failure every minute.
+      - alert: CastorUpstreamMetadataNotRenewed
+        expr: time() - castor_upstream_metadata_fetched_timestamp_seconds > 2 * 3600 or castor_upstream_metadata_fetched_timestamp_seconds == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Castor gets no new metadata from another provider.
+          description: "{{ $labels.instance }} cannot fetch the metadata or the keys of {{ $labels.provider }}, or has to refuse them."
+          runbook_url: docs/operating/monitoring.md#castorupstreammetadatanotrenewed
+      - alert: CastorUpstreamCertificateExpires
+        expr: min by (job, provider) (castor_upstream_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: The certificate of another provider expires soon.
+          description: "The last certificate of {{ $labels.provider }} expires in {{ $value | humanizeDuration }}."
+          runbook_url: docs/operating/monitoring.md#castorupstreamcertificateexpires
       - alert: CastorReloadRefused
         expr: castor_config_reload_success == 0
         for: 5m
@@ -275,6 +293,18 @@ groups:
           summary: Castor cannot check passwords.
           description: "Sign-ins to {{ $labels.job }} with {{ $labels.handler }} end with: {{ $labels.outcome }}."
           runbook_url: docs/operating/monitoring.md#castorsigninsfail
+      # Anybody can send a wrong answer, so these count only while nobody gets in.
+      - alert: CastorUpstreamSignInsFail
+        expr: |
+          sum by (job, provider) (increase(castor_upstream_sign_ins_total{outcome=~"silent|invalid|not_fresh|missing|not_now"}[10m])) >= 5
+          unless sum by (job, provider) (increase(castor_upstream_sign_ins_total{outcome="accepted"}[10m])) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: People cannot sign in at another provider.
+          description: "Sign-ins to {{ $labels.job }} through {{ $labels.provider }} fail, and none has succeeded for 10 minutes."
+          runbook_url: docs/operating/monitoring.md#castorupstreamsigninsfail
       - alert: CastorFactorsFail
         expr: sum by (job) (rate(castor_factors_checks_total{outcome="undecided"}[5m])) > 0.05
         for: 2m

@@ -312,3 +312,35 @@ tests:
         exp_samples:
           - {labels: '{alertname="CastorNodeNotReady",severity="warning"}', value: 1}
           - {labels: '{alertname="CastorOneNodeLeft",severity="critical"}', value: 1}
+
+  - name: one provider falls silent, while another one works in spite of wrong answers and people who cancel
+    interval: 1m
+    input_series:
+      - {series: 'up{job="castor",instance="a"}', values: '1+0x40'}
+      - {series: 'castor_ready{job="castor",instance="a"}', values: '1+0x40'}
+      - {series: 'castor_upstream_sign_ins_total{job="castor",instance="a",provider="entra",outcome="accepted"}', values: '0+10x15 150+0x24'}
+      - {series: 'castor_upstream_sign_ins_total{job="castor",instance="a",provider="entra",outcome="silent"}', values: '0+0x15 10+10x24'}
+      - {series: 'castor_upstream_sign_ins_total{job="castor",instance="a",provider="partner",outcome="accepted"}', values: '0+1x40'}
+      - {series: 'castor_upstream_sign_ins_total{job="castor",instance="a",provider="partner",outcome="invalid"}', values: '0+10x40'}
+      - {series: 'castor_upstream_sign_ins_total{job="castor",instance="a",provider="orcid",outcome="cancelled"}', values: '0+10x40'}
+    promql_expr_test:
+      - {eval_time: 20m, expr: *firing, exp_samples: []}
+      - {eval_time: 30m, expr: *firing, exp_samples: [{labels: '{alertname="CastorUpstreamSignInsFail",severity="warning"}', value: 1}]}
+
+  - name: a node never gets the metadata of one provider, later no new one of another, whose certificate ends
+    interval: 1m
+    input_series:
+      - {series: 'up{job="castor",instance="a"}', values: '1+0x140'}
+      - {series: 'castor_ready{job="castor",instance="a"}', values: '1+0x140'}
+      - {series: 'castor_upstream_metadata_fetched_timestamp_seconds{job="castor",instance="a",provider="entra"}', values: '0+0x19 1200+60x120'}
+      - {series: 'castor_upstream_metadata_fetched_timestamp_seconds{job="castor",instance="a",provider="partner"}', values: '1+0x140'}
+      - {series: 'castor_upstream_certificate_expiry_timestamp_seconds{job="castor",instance="a",provider="partner"}', values: '1216800+0x140'}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing, exp_samples: []}
+      - {eval_time: 15m, expr: *firing, exp_samples: [{labels: '{alertname="CastorUpstreamMetadataNotRenewed",severity="warning"}', value: 1}]}
+      - {eval_time: 110m, expr: *firing, exp_samples: []}
+      - eval_time: 135m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="CastorUpstreamMetadataNotRenewed",severity="warning"}', value: 1}
+          - {labels: '{alertname="CastorUpstreamCertificateExpires",severity="warning"}', value: 1}

@@ -27,6 +27,9 @@ pub struct Session<S = usize> {
     /// The client id of the application that keeps this session with `offline_access`; no browser has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offline: Option<String>,
+    /// The other provider at which the person signed in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
     /// What checked the password.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handler: Option<String>,

@@ -56,6 +56,9 @@ fn read_all(text: &str) {
     reads::<saml::Changed>(text);
     reads::<saml::SamlTrial>(text);
     reads::<saml::Imported>(text);
+    reads::<upstream::UpstreamList>(text);
+    reads::<upstream::TrialAnswer>(text);
+    reads::<doctor::NodeUpstreams>(text);
     reads::<sessions::Sessions>(text);
     reads::<sessions::Session>(text);
     reads::<sessions::Ended>(text);

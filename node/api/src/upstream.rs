@@ -26,6 +26,26 @@ pub struct UpstreamState {
     pub last_error: Option<(u64, String)>,
 }
 
+/// `GET /admin/v1/upstreams`
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UpstreamList {
+    /// The providers of the asked node.
+    pub providers: Vec<UpstreamState>,
+    /// `http.public_url`
+    pub public_url: String,
+    /// The nodes whose release knows no providers. While there is one, no node sends anybody to a provider.
+    pub older_nodes: Vec<String>,
+}
+
+/// `POST /admin/v1/upstreams/trial`
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TrialAnswer {
+    /// `None` as long as no node has the result.
+    pub trial: Option<UpstreamTrial>,
+}
+
 /// What a provider has sent in a trial, and what Castor would make of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

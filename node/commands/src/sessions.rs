@@ -162,7 +162,11 @@ const COLUMNS: [Column<Session>; 6] = [
 ];
 
 fn list(found: &Sessions) -> Done {
-    print(&table::of(&COLUMNS, &found.sessions))?;
+    let mut columns = COLUMNS.to_vec();
+    if found.sessions.iter().any(|one| one.provider.is_some()) {
+        columns.push(("PROVIDER", |one| cell(&one.provider)));
+    }
+    print(&table::of(&columns, &found.sessions))?;
     if found.sessions.is_empty() {
         say("no session fits");
     }

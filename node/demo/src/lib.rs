@@ -224,7 +224,7 @@ impl DemoFolder {
             parts.nginx = Some(nginx);
         }
         let front = self.front_url(args);
-        until_answers(&fetch, &format!("{front}/login")).await?;
+        until_answers(&fetch, &format!("{front}/login?choose=password")).await?;
         let (key, factors, nodes_by_tag) = tokio::join!(
             signing_keys::provide(&fetch, &self.nodes),
             self.factors(args, &front, &fetch),

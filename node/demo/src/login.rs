@@ -63,7 +63,13 @@ impl<'a> Person<'a> {
         url: &str,
         (name, password): (&str, &str),
     ) -> anyhow::Result<Answer> {
-        let page = text(&self.open(url).await?);
+        // Otherwise the page may lead to another provider, or have no form.
+        let separator = if url.contains('?') { '&' } else { '?' };
+        let page = text(
+            &self
+                .open(&format!("{url}{separator}choose=password"))
+                .await?,
+        );
         if !page.contains("name=\"password\"") {
             bail!("the login page asks for no password");
         }

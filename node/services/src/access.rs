@@ -195,6 +195,20 @@ impl AccessStrategy {
         }
     }
 
+    /// The names in its `allowedProviders`, as they are written.
+    pub fn named_providers(&self) -> Vec<&str> {
+        match self {
+            Self::Rules(rules) => {
+                let names = rules.upstream.allowed.iter().flatten();
+                names
+                    .map(String::as_str)
+                    .filter(|name| !name.is_empty())
+                    .collect()
+            }
+            Self::Chain { members, .. } => members.iter().flat_map(Self::named_providers).collect(),
+        }
+    }
+
     /// The rules that keep a person out, for operators.
     pub fn objections(&self, principal: &Principal) -> Vec<String> {
         let rules = match self {

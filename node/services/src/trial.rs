@@ -15,6 +15,7 @@ use super::definition::{Protocol, Standing};
 use super::factor_policy::{Demand, Entry, general};
 use super::registry::{Snapshot, Uncovered};
 use super::release::{AttributeRelease, Choice, Condition, Released};
+use super::upstream;
 use castor_api::saml::{NameId, SamlTrial};
 use castor_config as config;
 use castor_oidc::claims::Names;
@@ -82,6 +83,10 @@ pub enum TrialRefusal {
     Unknown,
     /// People of this handler are not admitted.
     Handler(&'static str),
+    /// Only people who sign in at another provider are admitted.
+    Password,
+    /// People who sign in at this provider are not admitted.
+    Provider(String),
     /// The person does not meet these rules.
     Rules(Vec<String>),
 }
@@ -102,6 +107,13 @@ impl fmt::Display for TrialRefusal {
             ),
             Self::Handler(handler) => {
                 write!(f, "it does not admit people of the handler {handler}")
+            }
+            Self::Password => f.write_str(
+                "it takes no password, only other providers (`exclusive` in its delegatedAuthenticationPolicy); try `castor \
+                 accounts test --upstream NAME --service URL`",
+            ),
+            Self::Provider(name) => {
+                write!(f, "its delegatedAuthenticationPolicy does not allow the provider {name}")
             }
             Self::Rules(rules) => f.write_str(&rules.join("; ")),
         }
@@ -276,10 +288,15 @@ fn refused(
     handler: &'static str,
     asking: &Asking<'_>,
 ) -> Option<TrialRefusal> {
+    let provider = upstream::provider(principal);
     match service.access(principal, handler, asking) {
         Access::Granted => None,
         Access::Closed => Some(closed(service).unwrap_or(TrialRefusal::Closed)),
         Access::Refused if !service.handlers.admit(handler) => Some(TrialRefusal::Handler(handler)),
+        Access::Refused if !service.takes_way(provider) => Some(match provider {
+            None => TrialRefusal::Password,
+            Some(name) => TrialRefusal::Provider(name.to_owned()),
+        }),
         Access::Refused | Access::Factor => {
             Some(TrialRefusal::Rules(service.access.objections(principal)))
         }

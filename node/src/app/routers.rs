@@ -99,6 +99,7 @@ impl Routers {
         let admin = operators(config, shared, throttle, &sso.services)
             .with_health(health.clone())
             .with_factors(factors)
+            .with_upstreams(&sso)
             .with_people(sso.authn.handlers());
         let actuator = Actuator::new(actuator::Parts {
             admin: admin.clone(),

@@ -16,6 +16,7 @@ mod lists;
 mod mistakes;
 mod stored;
 mod support;
+mod upstream_commands;
 
 use std::process::Command;
 

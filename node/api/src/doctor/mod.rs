@@ -1,23 +1,25 @@
 //! What the nodes of a cluster know of it, and what is wrong there. `castor doctor` and the console say the same.
 //!
-//! [`picture`] has what nodes tell; [`nodes`] and [`hosts`] judge it. There is no secret and no personal data in it.
+//! [`picture`] has what nodes tell; [`nodes`], [`hosts`] and [`upstreams`] judge it. There is no secret and no personal data in it.
 
 mod finding;
 mod hosts;
 mod nodes;
 mod picture;
+mod upstreams;
 
 pub use finding::{Finding, Outcome, finding, only};
 pub use hosts::ending;
 pub use nodes::installed;
 pub use picture::{
-    About, Arrived, Certificates, Difference, Lacking, Picture, Said, Settings, SignIns, What,
+    About, Arrived, Certificates, Difference, Lacking, NodeUpstreams, Picture, Said, Settings,
+    SignIns, UnfitDefinition, Upstreams, What,
 };
 
 /// Judges everything that the asked node knows of the cluster, with the subject of each check. `now` is in seconds since the
 /// Unix epoch.
 pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
-    vec![
+    let mut checks = vec![
         ("nodes", nodes::states(picture)),
         ("links", nodes::links(picture)),
         ("size of datagrams", nodes::datagrams(picture)),
@@ -38,5 +40,7 @@ pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
         ("open files", hosts::limits(picture)),
         ("space for logs", hosts::space(picture)),
         ("time-outs", hosts::times(&picture.settings)),
-    ]
+    ];
+    checks.extend(upstreams::examine(picture, now).map(|outcome| ("other providers", outcome)));
+    checks
 }

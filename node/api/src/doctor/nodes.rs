@@ -23,7 +23,7 @@ fn is_linked(nodes: &BTreeMap<String, Said>, to: &str) -> bool {
 }
 
 /// The nodes that run, as far as any node can tell.
-fn running(picture: &Picture) -> BTreeSet<&str> {
+pub(super) fn running(picture: &Picture) -> BTreeSet<&str> {
     let others = picture.status.members.iter();
     let others =
         others.filter(|member| member.state != "dead" || is_linked(&picture.nodes, &member.node));

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::oidc::OidcProvider;
 use crate::status::Status;
+use crate::upstream::UpstreamState;
 
 /// What a node writes about itself. The names are short because a note is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,6 +132,40 @@ pub struct SignIns {
     pub most: usize,
 }
 
+/// What one node knows of the other providers at which people sign in.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeUpstreams {
+    pub providers: Vec<UpstreamState>,
+    /// What its own templates lack for them, one sentence each.
+    pub templates: Vec<String>,
+}
+
+/// A definition that does not fit the providers.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UnfitDefinition {
+    pub id: i64,
+    pub name: String,
+    /// The names in its `allowedProviders` that no provider has.
+    pub unknown: Vec<String>,
+    /// Whether it takes neither a password nor a provider that there is.
+    pub is_shut: bool,
+}
+
+/// The other providers at which people sign in, and what depends on them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Upstreams {
+    /// What the nodes have answered, the asked one included.
+    pub nodes: BTreeMap<String, NodeUpstreams>,
+    pub definitions: Vec<UnfitDefinition>,
+    /// The directories that find people only with their password.
+    pub unsearchable: Vec<String>,
+    /// The providers with `account = "none"`.
+    pub without_accounts: Vec<String>,
+}
+
 /// Everything that the asked node knows.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -156,6 +191,7 @@ pub struct Picture {
     pub oidc_provider: OidcProvider,
     /// Whether the settings say that the institution is in a federation.
     pub in_federation: bool,
+    pub upstreams: Upstreams,
     pub certificates: Vec<Certificates>,
     pub settings: Settings,
     pub log_folder: PathBuf,

@@ -5,6 +5,7 @@
 //! | [`front`] | judges the public address |
 //! | [`ask`] | sends requests to the public address |
 //! | [`report`] | shows what was found |
+//! | [`providers`] | shows the other providers at which people sign in |
 //!
 //! What the nodes know comes from the asked one; [`castor_api::doctor`] judges it. Promises: it changes nothing, shows no secret, and
 //! asks no address but that node's socket and `http.public_url`. For a member of a federation, the node asks the MDQ servers of its
@@ -12,6 +13,7 @@
 
 pub(crate) mod ask;
 mod front;
+mod providers;
 mod report;
 
 use std::time::Duration;
@@ -61,6 +63,8 @@ pub(super) fn run(args: &DoctorArgs) -> Done {
         node: picture.status.node.clone(),
         checks,
         accepted: args.accept.clone(),
+        providers: picture.upstreams.summary(),
+        now: Clock::system().wall_ms(),
     };
     if args.json {
         print_json(&report.as_json())?;

@@ -3,14 +3,16 @@
 use serde_json::{Value, json};
 
 use super::super::table::harmless;
+use super::providers;
 use castor_api::doctor::{Finding, Outcome};
+use castor_api::upstream::UpstreamState;
 use castor_config::words::count_of;
 
 /// The page with a section for each code.
 pub(super) const PAGE: &str = "docs/operating/doctor.md";
 
 /// Every finding that there is. A code never changes its meaning, because people accept findings by it.
-pub(super) const CODES: [&str; 36] = [
+pub(super) const CODES: [&str; 40] = [
     "certificate-ends",
     "client-address",
     "clock-offset",
@@ -45,6 +47,10 @@ pub(super) const CODES: [&str; 36] = [
     "timeouts",
     "too-few-voters",
     "upgrade-open",
+    "upstream-definition",
+    "upstream-directory",
+    "upstream-metadata",
+    "upstream-template",
     "users-differ",
     "versions-differ",
 ];
@@ -56,6 +62,10 @@ pub(super) struct Report {
     pub(super) checks: Vec<(&'static str, Outcome)>,
     /// Codes that do not count.
     pub(super) accepted: Vec<String>,
+    /// The other providers at which people sign in, over all nodes.
+    pub(super) providers: Vec<UpstreamState>,
+    /// In milliseconds since 1970.
+    pub(super) now: u64,
 }
 
 impl Report {
@@ -123,6 +133,9 @@ impl Report {
         if !good.is_empty() {
             out.push_str(&format!("\ngood: {}\n", good.join(", ")));
         }
+        for provider in &self.providers {
+            out.push_str(&providers::as_text(provider, self.now));
+        }
         out
     }
 
@@ -143,6 +156,7 @@ impl Report {
             "findings": findings.collect::<Vec<_>>(),
             "not_tested": untested.collect::<Vec<_>>(),
             "good": self.good(),
+            "providers": self.providers.iter().map(providers::as_json).collect::<Vec<_>>(),
         })
     }
 }
@@ -161,6 +175,8 @@ mod tests {
                 ("clocks", Outcome::Untested("one node".to_owned())),
             ],
             accepted: accepted.iter().map(|code| (*code).to_owned()).collect(),
+            providers: Vec::new(),
+            now: 0,
         }
     }
 

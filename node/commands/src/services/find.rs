@@ -184,7 +184,11 @@ pub(crate) fn as_text(found: &Found) -> String {
     }
     if let Some(service) = counting {
         let names = releases(service);
-        let _ = writeln!(out, "\nreleases: {}", harmless(&names));
+        out.push('\n');
+        if let Some(ways) = ways(service) {
+            let _ = writeln!(out, "sign-in: {}", harmless(&ways));
+        }
+        let _ = writeln!(out, "releases: {}", harmless(&names));
     }
     if let Some(released) = found
         .person
@@ -238,6 +242,7 @@ pub(crate) fn as_json(url: &str, found: &Found) -> Value {
         "definition": counting.map(service),
         "covering": found.covering.iter().map(service).collect::<Vec<_>>(),
         "releases": counting.map(|service| releases(service)),
+        "takes_password": counting.map(|service| service.takes_way(None)),
         "refused": refusal(found),
         "user": found.person.as_ref().map(|person| json!({
             "name": person.name,
@@ -256,6 +261,20 @@ pub(crate) fn as_json(url: &str, found: &Found) -> Value {
             }),
         })),
     })
+}
+
+/// How people sign in there, in words; `None` unless its `delegatedAuthenticationPolicy` names providers or takes no password.
+fn ways(service: &RegisteredService) -> Option<String> {
+    let mut named = service.access.named_providers();
+    named.retain(|name| service.takes_way(Some(name)));
+    match (service.takes_way(None), named.join(" or ")) {
+        (true, names) if names.is_empty() => None,
+        (true, names) => Some(format!("with a password, or at {names}")),
+        (false, names) if names.is_empty() => {
+            Some("not with a password, only at another provider".to_owned())
+        }
+        (false, names) => Some(format!("not with a password, only at {names}")),
+    }
 }
 
 /// Which attributes an application may learn, in words.
@@ -339,6 +358,27 @@ mod tests {
             let line = text.lines().find_map(|l| l.strip_prefix("second factor: "));
             assert_eq!(line.unwrap_or_default(), says, "{text}");
         }
+    }
+
+    #[test]
+    fn a_definition_that_takes_no_password_says_so() {
+        let exclusive = r#""serviceId": "^https://a\\.edu/.*", "accessStrategy": {
+            "@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy",
+            "delegatedAuthenticationPolicy": {"allowedProviders": ["entra"], "exclusive": true,
+                "@class": "org.apereo.cas.services.DefaultRegisteredServiceDelegatedAuthenticationPolicy"}}"#;
+        let (text, refused) = said(&[exclusive], "https://a.edu/x", None);
+        assert!(
+            text.contains("sign-in: not with a password, only at entra\n"),
+            "{text}"
+        );
+        assert_eq!(refused, None);
+        let refused = said(&[exclusive], "https://a.edu/x", Some("lee"))
+            .1
+            .unwrap();
+        assert!(
+            refused.starts_with("lee is refused: it takes no password"),
+            "{refused}"
+        );
     }
 
     #[test]

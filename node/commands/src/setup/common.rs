@@ -218,24 +218,23 @@ fn elsewhere(settings: &str, folder: &Path) -> Vec<String> {
 }
 
 fn paths(item: &Item, found: &mut Vec<String>) {
-    let mut note = |value: &Value| {
-        found.extend(
-            value
-                .as_str()
-                .filter(|text| text.starts_with('/'))
-                .map(str::to_owned),
-        )
-    };
     match item {
-        Item::Value(Value::Array(all)) => all.iter().for_each(note),
-        Item::Value(Value::InlineTable(table)) => table.iter().for_each(|(_, value)| note(value)),
-        Item::Value(value) => note(value),
+        Item::Value(value) => paths_in(value, found),
         Item::Table(table) => table.iter().for_each(|(_, item)| paths(item, found)),
         Item::ArrayOfTables(tables) => {
             let items = tables.iter().flat_map(Table::iter);
             items.for_each(|(_, item)| paths(item, found));
         }
         Item::None => {}
+    }
+}
+
+fn paths_in(value: &Value, found: &mut Vec<String>) {
+    match value {
+        Value::Array(all) => all.iter().for_each(|value| paths_in(value, found)),
+        Value::InlineTable(table) => table.iter().for_each(|(_, value)| paths_in(value, found)),
+        Value::String(text) if text.value().starts_with('/') => found.push(text.value().clone()),
+        _ => {}
     }
 }
 
@@ -489,6 +488,23 @@ mod tests {
             "{merged}"
         );
         assert_eq!(merge(&merged, &common).unwrap(), merged);
+    }
+
+    #[test]
+    fn providers_go_to_all_nodes_and_their_files_elsewhere_are_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = dir.path().join("sp.pem").display().to_string();
+        std::fs::write(&key, "").unwrap();
+        let settings = format!(
+            "{PLANNED_TEXT}\n[[authn.upstream]]\nname = \"a\"\noidc.client_secret_file = \"a.secret\"\n\n\
+             [[authn.upstream]]\nname = \"b\"\nsaml = {{ key_files = [\"{key}\"] }}\n\n\
+             [[authn.upstream]]\nname = \"c\"\n[authn.upstream.cas]\nurl = \"https://c\"\n"
+        );
+        let (common, _) = beyond(&settings, PLANNED_TEXT).unwrap();
+        let merged = merge(PLANNED_TEXT, &common).unwrap();
+        let read = |text: &str| toml::from_str::<toml::Table>(text).unwrap();
+        assert_eq!(read(&merged), read(&settings), "{merged}");
+        assert_eq!(elsewhere(&settings, Path::new("/etc/castor")), [key]);
     }
 
     #[test]

@@ -153,7 +153,6 @@ impl Site for Account {
     ) -> Result<Option<Again>, Box<Response>> {
         let tgt = &change.session.tgt;
         let sso = &request.site.sso;
-        let age = sso.tickets.now().saturating_sub(tgt.authenticated_at);
         let limit = match change.place.ends_with(add::CONFIRM) {
             true => SETUP_MS,
             false => FRESH_MS,
@@ -168,8 +167,10 @@ impl Site for Account {
             .map(|factors| factors.of(&tgt.principal.id));
         let own = change.session.key();
         let is_open = record.is_some_and(|record| record.is_ok_and(|one| one.is_open_to(&own)));
-        let is_good = age <= limit && (is_open || is_shown(&tgt.principal));
-        Ok((!is_good).then_some(Again::Password))
+        match request.age_of_proof(tgt) <= limit && (is_open || is_shown(&tgt.principal)) {
+            true => Ok(None),
+            false => request.prove_again(tgt),
+        }
     }
 
     fn frame(_: &SignedInRequest) -> Value {

@@ -7,7 +7,9 @@ use super::SignedInRequest;
 use super::needed_factors::{Demand, is_missed};
 use crate::admin::{Filter, Pick, handle_of};
 use castor_cluster::tickets::Offline;
+use castor_proto::ticket::Principal;
 use castor_services::factors::Factor;
+use castor_services::upstream;
 use castor_sso::factors::kinds;
 use castor_sso::factors::{Browser, Record};
 use castor_web::agent;
@@ -47,6 +49,7 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
         context! {
             handle => handle_of(&ring, &session.entry.key),
             address => session.tgt.client_address.as_str(),
+            provider => provider_of(&request, &session.tgt.principal),
             began => tickets.date(session.tgt.authenticated_at),
             used => tickets.date(session.entry.last_used),
             is_own => session.entry.key == request.session.key(),
@@ -62,6 +65,7 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
         "account.html",
         context! {
             sessions => sessions.collect::<Vec<_>>(),
+            provider => provider_of(&request, &request.session.tgt.principal),
             sessions_total => found.total,
             applications,
             demands => demands.iter().map(asks).collect::<Vec<_>>(),
@@ -71,6 +75,24 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
             ..of_record(&request, &record),
         },
     )
+}
+
+/// What people call the other provider at which somebody has signed in.
+fn provider_of(request: &SignedInRequest, person: &Principal) -> Option<String> {
+    let name = upstream::provider(person)?;
+    let provider = request.site.sso.upstreams.find(name);
+    let titles = provider
+        .as_ref()
+        .and_then(|one| one.settings.title.as_ref());
+    let language = request.context().text("lang");
+    let language = language.split('-').next().unwrap_or_default();
+    let title = titles.and_then(|all| {
+        all.0
+            .get(language)
+            .or(all.0.get("en"))
+            .or(all.0.values().next())
+    });
+    Some(title.map_or(name, String::as_str).to_owned())
 }
 
 /// The things of a kind that somebody has, and what they can do with them.

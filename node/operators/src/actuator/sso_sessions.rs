@@ -19,6 +19,7 @@ use super::input::{ParsedQuery, Slice, bad, given};
 use crate::admin::{Actor, Ended, Filter, LIMIT_MAX, Pick, Session, failed, handle_of, refusal};
 use castor_config::clock;
 use castor_ops::audit::masked;
+use castor_services::upstream;
 
 /// Shown in place of attribute values.
 const HIDDEN: &str = "*****";
@@ -171,8 +172,15 @@ fn described(session: &Session, ring: &KeyRing, handle: &Handle) -> Value {
     let when = |ms| format!("{:.3}", clock::timestamp(handle.date(ms)));
     let Session { entry, body, tgt } = session;
     let attributes: Map<String, Value> = (tgt.principal.attributes.iter())
+        .filter(|(name, _)| !upstream::is_mark(name))
         .map(|(name, _)| (name.clone(), json!([HIDDEN])))
         .collect();
+    let authentication = match upstream::provider(&tgt.principal) {
+        Some(name) => {
+            json!({ "successfulAuthenticationHandlers": [upstream::HANDLER], "clientName": [name] })
+        }
+        None => json!({ "successfulAuthenticationHandlers": [tgt.handler] }),
+    };
     let services: Map<String, Value> = (entry.services.iter())
         .map(|(_, visited)| {
             let service = json!({ "id": masked(&visited.url), "date": when(visited.stamp) });
@@ -188,7 +196,7 @@ fn described(session: &Session, ring: &KeyRing, handle: &Handle) -> Value {
         "number_of_uses": entry.services.len(),
         "ticket_granting_ticket": handle_of(ring, &entry.key),
         "principal_attributes": attributes,
-        "authentication_attributes": { "successfulAuthenticationHandlers": [tgt.handler] },
+        "authentication_attributes": authentication,
         "expiration_policy": {
             "timeToLive": body.hard_expiry.saturating_sub(body.created) / 1000,
             "timeToIdle": body.idle_ms / 1000,

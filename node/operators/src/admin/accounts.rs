@@ -41,6 +41,7 @@ impl Admin {
         if !self.people.iter().all(|source| source.finds_names()) {
             return None;
         }
+        people.retain(|name| !self.is_of_provider(name));
         for source in &self.people {
             let mut left = Vec::new();
             for name in people {

@@ -78,5 +78,10 @@ fn configured(authn: &Authn) -> (BTreeSet<String>, Vec<String>) {
     let unlisted = sources.iter();
     let unlisted = unlisted.filter(|one| one.ldap.is_none() && one.attributes.is_empty());
     let unlisted = unlisted.map(|one| one.name.clone());
-    (listed.map(renamed).collect(), unlisted.collect())
+    let of_providers = authn.upstream.0.iter();
+    let of_providers = of_providers.flat_map(|one| one.attributes.values().cloned());
+    (
+        listed.map(renamed).chain(of_providers).collect(),
+        unlisted.collect(),
+    )
 }

@@ -34,6 +34,7 @@ mod saml;
 mod sessions;
 mod throttles;
 mod tokens;
+mod upstreams;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -58,6 +59,7 @@ use castor_ops::outbound::Outbound;
 use castor_services::Registry;
 use castor_sso::factors::{Factors, Unreadable};
 use castor_sso::saml::Saml;
+use castor_sso::sign_in::Sso;
 use castor_sso::slo::Slo;
 
 pub use access::{Actor, Helper, authorise};
@@ -113,6 +115,8 @@ pub struct Admin {
     saml: Option<SamlReport>,
     saml_trial: Option<RunSamlTrial>,
     federation: Option<federation::Federation>,
+    /// Has the other providers at which people sign in.
+    sso: Option<Arc<Sso>>,
 }
 
 /// Why a request of an operator cannot be done now.
@@ -205,6 +209,7 @@ impl Admin {
             saml: None,
             saml_trial: None,
             federation: None,
+            sso: None,
         }
     }
 
@@ -320,6 +325,7 @@ impl Admin {
             .route("/admin/v1/mail/test", post(mail::test))
             .merge(Self::saml_routes())
             .merge(Self::oidc_routes())
+            .merge(Self::upstream_routes())
             .route("/admin/v1/config", get(config::show))
             .route(
                 "/admin/v1/backup",

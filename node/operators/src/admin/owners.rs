@@ -121,6 +121,8 @@ impl Admin {
             _ if is_same => Owner::Same,
             (Some(now), _) => Owner::Renamed(now),
             (None, Some(_)) => Owner::Other,
+            // Only their provider knows whether they have left.
+            (None, None) if source.is_empty() && self.is_of_provider(person) => Owner::Same,
             (None, None) if source.is_empty() => Owner::GoneWithoutId,
             (None, None) if is_asked => Owner::Gone,
             (None, None) => Owner::Unasked(source.to_owned()),
@@ -181,7 +183,7 @@ impl Admin {
                 }
             }
         }
-        match self.people.iter().any(|source| !source.finds_names()) {
+        match self.is_of_provider(name) || self.people.iter().any(|source| !source.finds_names()) {
             true => Ok(String::new()),
             false => refuse(
                 StatusCode::NOT_FOUND,

@@ -1,4 +1,4 @@
-//! `/console`: what needs attention, how busy the cluster is, and the state of its nodes, keys and certificates.
+//! `/console`: what needs attention, how busy the cluster is, and the state of its nodes, providers, keys and certificates.
 
 use std::collections::BTreeMap;
 
@@ -61,6 +61,7 @@ async fn show(request: SignedInRequest) -> Response {
             activity => busy(&activity),
             throttled => throttled.map_or(0, |found| found.len()),
             nodes => nodes(&picture),
+            providers => providers(&picture),
             keys => keys(&request),
             certificates => certificates(&picture),
         },
@@ -151,6 +152,23 @@ fn seconds(seconds: f64) -> String {
         "" => "0 s".to_owned(),
         _ => format!("{text} s"),
     }
+}
+
+/// The other providers at which people sign in, over all nodes.
+fn providers(picture: &Picture) -> Vec<Value> {
+    let rows = picture.upstreams.summary().into_iter().map(|one| {
+        context! {
+            name => one.name,
+            protocol => one.protocol,
+            fetched => one.fetched,
+            problem => one.problem.is_some(),
+            certificate_ends => one.certificate_ends,
+            own_certificate_ends => one.own_certificate_ends,
+            last_success => one.last_success,
+            last_error => one.last_error.map(|(when, why)| context! { when, why }),
+        }
+    });
+    rows.collect()
 }
 
 fn keys(request: &SignedInRequest) -> Vec<Value> {

@@ -161,9 +161,10 @@ impl Site for Console {
         if !role.may_change(change.place) {
             return Err(Box::new(request.refuse("viewer", &tgt.principal.id)));
         }
-        let now = request.context.sso.tickets.now();
-        let is_old = now.saturating_sub(tgt.authenticated_at) > PASSWORD_MS;
-        Ok(is_old.then_some(Again::Password))
+        match request.age_of_proof(tgt) > PASSWORD_MS {
+            true => request.prove_again(tgt),
+            false => Ok(None),
+        }
     }
 
     fn frame(request: &SignedInRequest) -> Value {

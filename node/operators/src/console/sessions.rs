@@ -9,6 +9,7 @@ use super::{Console, Page, SignedInRequest};
 use crate::admin::{Filter, LIMIT_MAX, Pick, Session, handle_of};
 use castor_cluster::tickets::Offline;
 use castor_ops::audit::masked;
+use castor_services::upstream;
 use castor_services::url::without_session;
 use castor_sso::cas::sites::SCHEME;
 use castor_web::form;
@@ -149,6 +150,7 @@ fn row(request: &SignedInRequest, session: &Session) -> Value {
         began => tickets.date(tgt.authenticated_at),
         used => tickets.date(entry.last_used),
         ends => tickets.date(body.hard_expiry),
+        provider => upstream::provider(&tgt.principal),
         remembered => tgt.remember_me,
         offline => Offline::of(&body.fields).map(|offline| offline.application),
         is_own => entry.key == request.session.key(),

@@ -2,12 +2,13 @@
 //! service ticket. The ticket is checked within this process.
 
 use axum::response::Response;
-use castor_proto::ticket::{Payload, TicketId};
+use castor_proto::ticket::{Payload, Tgt, TicketId};
 
 use super::Site;
 use super::signed_in_request::UncheckedRequest;
 use castor_cluster::tickets::{ClaimRequest, Consumed, Found, Session};
 use castor_ops::audit::Action;
+use castor_services::upstream;
 use castor_sso::sign_in::request::set_cookie;
 use castor_web::cookies::Presented;
 use castor_web::form;
@@ -19,7 +20,7 @@ use castor_web::paths::LOGIN;
 pub(crate) enum Again {
     /// A session, from whenever.
     Session,
-    /// To type the password, and to show the second factor if there is one.
+    /// To type the password or to sign in anew at their provider, and to show the second factor if there is one.
     Password,
 }
 
@@ -57,6 +58,27 @@ impl<S: Site> UncheckedRequest<'_, S> {
         let prefix = self.context.sso.prefix();
         let target = format!("{prefix}{LOGIN}?service={service}{renew}");
         self.context.redirect(&target)
+    }
+
+    /// How many milliseconds ago somebody has proved who they are. Another provider can begin a session here with an old one of
+    /// its own, and asks nothing then.
+    pub(crate) fn age_of_proof(&self, tgt: &Tgt) -> u64 {
+        let tickets = &self.context.sso.tickets;
+        let noted = upstream::noted(&tgt.principal).filter(|noted| !noted.is_fresh);
+        let there = noted.and_then(|noted| noted.proved_at);
+        let there = there.map_or(0, |date| tickets.date_now().saturating_sub(date));
+        there.max(tickets.now().saturating_sub(tgt.authenticated_at))
+    }
+
+    /// Asks somebody to prove anew who they are. The refusal says that their provider cannot be made to ask them.
+    pub(crate) fn prove_again(&self, tgt: &Tgt) -> Result<Option<Again>, Box<Response>> {
+        let name = upstream::provider(&tgt.principal).filter(|_| tgt.handler == upstream::HANDLER);
+        let provider = name.and_then(|name| self.context.sso.upstreams.find(name));
+        match provider.filter(|provider| !provider.can_force()) {
+            // Without an account, the password form would be of no use.
+            Some(_) => Err(Box::new(self.refuse("old", &tgt.principal.id))),
+            None => Ok(Some(Again::Password)),
+        }
     }
 
     /// Takes the ticket with which the browser comes back. The address without it is what people see and keep.

@@ -5,6 +5,7 @@ mod applications;
 mod changes;
 mod pages;
 mod settings;
+mod upstream;
 
 use crate::util::sites::{browser, follow, hidden, open_as};
 use crate::util::{Cluster, Options};

@@ -22,6 +22,9 @@ const PLACE: usize = 4;
 /// Most names that are given for one difference.
 const NAMES_MAX: usize = 5;
 
+/// The key of the other providers. A node without any tells nothing about it.
+const UPSTREAM: &str = "authn.upstream";
+
 /// Things by name.
 type Named = Vec<(String, Vec<u8>)>;
 
@@ -89,8 +92,10 @@ impl Alike {
             .filter(|(_, exact)| exact.version == version)
             .collect();
         let empty = empty.exact(version).settings.into_iter();
+        let empty = empty.map(|(key, digest)| (key, Some(digest)));
+        let empty = empty.chain([(UPSTREAM.to_owned(), None)]);
         let lacking = empty.map(|(key, digest)| {
-            let lacks = |exact: &Exact| exact.settings.get(&key) == Some(&digest);
+            let lacks = |exact: &Exact| exact.settings.get(&key) == digest.as_ref();
             let (without, with): (Vec<_>, Vec<_>) =
                 nodes.iter().partition(|(_, exact)| lacks(exact));
             let names = |nodes: Vec<(&&str, &&Exact)>| -> Vec<String> {
@@ -219,12 +224,22 @@ fn read(path: &Path) -> Vec<u8> {
 
 /// What is compared of settings.
 fn comparable(settings: Vec<Resolved>) -> Named {
-    let settings = settings.into_iter().filter(is_alike);
+    let settings = settings.into_iter();
+    let settings = settings.filter(|setting| is_alike(setting) && !is_new_and_unused(setting));
     let settings = settings.map(|setting| {
         let value = format!("{:?}", setting.value);
         (setting.key, value.into_bytes())
     });
     settings.collect()
+}
+
+/// Whether a node of the last release, which does not know this key, behaves the same.
+fn is_new_and_unused(setting: &Resolved) -> bool {
+    match setting.key.as_str() {
+        UPSTREAM => is_empty(setting.value.as_ref()),
+        "authn.show_password" => setting.value == Some(toml::Value::Boolean(true)),
+        _ => false,
+    }
 }
 
 /// Whether a node with this value has nothing of the kind.
@@ -434,6 +449,44 @@ mod tests {
         );
         let other = BTreeMap::from([("cas1".to_owned(), node(&directory("two")).exact("1"))]);
         assert_eq!(old.lacking("cas4", "1", &other), []);
+    }
+
+    #[test]
+    fn a_node_without_providers_is_like_one_of_the_last_release() {
+        let node = |set: &[&str]| {
+            let url = "http.public_url=https://sso.example.edu/cas";
+            let sources = Sources {
+                set: set
+                    .iter()
+                    .chain([&url])
+                    .map(|one| (*one).to_owned())
+                    .collect(),
+                ..Sources::default()
+            };
+            Alike {
+                settings: comparable(config::load(&sources).unwrap().resolved),
+                ..Alike::default()
+            }
+        };
+        let mut old = node(&[]);
+        old.settings
+            .retain(|(key, _)| ![UPSTREAM, "authn.show_password"].contains(&key.as_str()));
+        let differences = |set| node(set).exact("1").differences(&old.exact("1"));
+        assert_eq!(differences(&[]), []);
+        assert_eq!(differences(&["authn.show_password=true"]), []);
+        let hidden = (What::Settings, vec!["authn.show_password".to_owned()]);
+        assert_eq!(differences(&["authn.show_password=false"]), [hidden]);
+        let table = r#"authn.upstream=[{ name = "a", cas.url = "https://a.example.org/cas", user = "user", prefix = "a:", account = "none" }]"#;
+        let others = BTreeMap::from([("cas2".to_owned(), old.exact("1"))]);
+        let expected = Lacking {
+            key: UPSTREAM.to_owned(),
+            without: vec!["cas2".to_owned()],
+            with: vec!["cas1".to_owned()],
+        };
+        assert_eq!(node(&[table]).lacking("cas1", "1", &others), [expected]);
+        let other = node(&[&table.replace("a:", "b:")]).exact("1");
+        let differing = (What::Settings, vec![UPSTREAM.to_owned()]);
+        assert_eq!(node(&[table]).exact("1").differences(&other), [differing]);
     }
 
     #[test]

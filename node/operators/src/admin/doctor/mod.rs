@@ -455,7 +455,8 @@ impl Admin {
             return Ok(None);
         };
         let are_needed = self.has_factors() || doctor.is_factor_demanded();
-        let (answered, ()) = tokio::join!(doctor.ask(), doctor.settle());
+        let (answered, upstreams, ()) =
+            tokio::join!(doctor.ask(), self.upstreams(), doctor.settle());
         let silent = answered
             .iter()
             .map(|(node, exact)| (node.clone(), exact.silent));
@@ -476,6 +477,7 @@ impl Admin {
             oidc_clients: self.oidc_clients().len(),
             oidc_provider: self.oidc_provider(),
             in_federation: self.is_in_federation(),
+            upstreams,
             ..picture
         }))
     }

@@ -217,6 +217,7 @@ fn outcome(found: &Found) -> Value {
         found => named(service),
         others,
         closed => closed.as_ref().map(|why| refused(why).0),
+        takes_password => service.takes_way(None),
         releases => trial::releases(&service.release),
         person,
     }
@@ -257,6 +258,8 @@ fn refused(why: &TrialRefusal) -> (&'static str, String) {
         TrialRefusal::Closed => ("closed", String::new()),
         TrialRefusal::Unknown => ("unknown", String::new()),
         TrialRefusal::Handler(handler) => ("handler", (*handler).to_owned()),
+        TrialRefusal::Password => ("password", String::new()),
+        TrialRefusal::Provider(name) => ("handler", name.clone()),
         TrialRefusal::Rules(rules) => ("rules", rules.join("; ")),
     }
 }

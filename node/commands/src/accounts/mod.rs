@@ -1,7 +1,10 @@
 //! `castor accounts test`: shows step by step what the configured handlers know of a person, and what applications
 //! would learn.
 //!
-//! The password is read from standard input and goes only to the handlers; it is never written anywhere.
+//! The password is read from standard input and goes only to the handlers; it is never written anywhere. [`upstream`] tries
+//! another provider instead.
+
+mod upstream;
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
@@ -40,11 +43,12 @@ pub(super) struct AccountsArgs {
 #[derive(Debug, Subcommand)]
 enum AccountsCommand {
     /// Looks up a person in the users file, the directories and the sources of attributes, as a
-    /// sign-in does, and shows which of them has the person and with which attributes.
+    /// sign-in does, and shows which of them has the person and with which attributes. With --upstream,
+    /// shows what another provider sends about you, and who that would be.
     #[command(
         after_help = "Examples:\n  castor accounts test ada\n  castor accounts test ada --service \
         https://app.example.edu/\n  castor accounts test ada --saml --service https://wiki.example.edu/shibboleth\n  \
-        castor accounts test ada --password --json < password-file\n\nExit codes: 0 the \
+        castor accounts test ada --password --json < password-file\n  castor accounts test --upstream keycloak\n\nExit codes: 0 the \
         person is found (and the password is right, and the application admits them), 1 otherwise, 2 wrong usage or \
         configuration."
     )]
@@ -54,7 +58,12 @@ enum AccountsCommand {
 #[derive(Debug, Args)]
 struct TestArgs {
     /// The name as people type it.
-    name: String,
+    #[arg(required_unless_present = "upstream")]
+    name: Option<String>,
+    /// Name of another provider: prints a link, and waits up to ten minutes until you have signed
+    /// in there. Needs a running node, and signs nobody in to Castor.
+    #[arg(long, value_name = "PROVIDER", conflicts_with_all = ["name", "password"])]
+    upstream: Option<String>,
     /// Asks for the password and tries it once. A wrong one counts as a failed sign-in at the
     /// directory.
     #[arg(long)]
@@ -111,10 +120,14 @@ pub(super) fn run(args: &AccountsArgs) -> Done {
     let loaded = config::load(&args.source.clone().sources())
         .map_err(|error| Failure::Usage(error.to_string()))?;
     let config = &*at_node::in_force(&loaded, args.service.is_some())?;
-    let name = config.authn.user_name(&args.name);
     let url = args.service.as_deref().filter(|_| !args.saml);
     let url = url.map(ServiceUrl::parse).transpose();
     let url = url.map_err(|error| Failure::Usage(error.to_string()))?;
+    if let Some(provider) = &args.upstream {
+        return upstream::run(args, config, provider, url.as_ref());
+    }
+    let typed = args.name.as_deref().unwrap_or_default();
+    let name = config.authn.user_name(typed);
     let mut unusable = Vec::new();
     let directories = config.authn.ldap.0.iter().map(LdapAuthenticator::open);
     let directories = usable(directories, &mut unusable);
@@ -134,27 +147,39 @@ pub(super) fn run(args: &AccountsArgs) -> Done {
     );
     let mut report = runtime.block_on(asked);
     report.unusable = unusable;
-    if let Some(service) = &args.service {
-        let user = Some(TrialPerson {
-            name: args.name.clone(),
-            known: report.person.clone(),
-            address: args.address,
-            factors: config.factors.clone(),
-        });
-        let found = match &url {
-            Some(url) => find::find(config, url, user)?,
-            None => find::find_provider(config, service, user)?,
-        };
-        report.application = Some((service.clone(), found));
-    }
+    report.application =
+        at_application(args, config, url.as_ref(), (typed, report.person.clone()))?;
     if args.json {
         print_json(&report.as_json())?;
     } else {
         print(&report.as_text())?;
     }
-    report.refusal(&args.name).map_or(Ok(()), |says| {
+    report.refusal(typed).map_or(Ok(()), |says| {
         Err(anyhow::anyhow!("{}", harmless(&says)).into())
     })
+}
+
+/// What the application of `--service` makes of a person, with their handler if one knows them. `url` is `None` with `--saml`.
+fn at_application(
+    args: &TestArgs,
+    config: &Config,
+    url: Option<&ServiceUrl>,
+    (name, known): (&str, Option<(Principal, &'static str)>),
+) -> Result<Option<(String, Found)>, Failure> {
+    let Some(service) = &args.service else {
+        return Ok(None);
+    };
+    let user = Some(TrialPerson {
+        name: name.to_owned(),
+        known,
+        address: args.address,
+        factors: config.factors.clone(),
+    });
+    let found = match url {
+        Some(url) => find::find(config, url, user)?,
+        None => find::find_provider(config, service, user)?,
+    };
+    Ok(Some((service.clone(), found)))
 }
 
 /// What can be opened: a missing password of one directory must not hide what the others say.
