@@ -36,7 +36,6 @@ use crate::site::{Again, ProvenChange, Site, pending_form, signed_in_request};
 use castor_cluster::tickets::Session;
 use castor_ops::server::Peer;
 use castor_services::factors::{Factor, day_pass_end, is_shown};
-use castor_services::upstream;
 use castor_sso::cas::sites::{ACCOUNT, Entry};
 use castor_sso::factors::kinds;
 use castor_sso::factors::record::FRESH_MS;
@@ -154,7 +153,6 @@ impl Site for Account {
     ) -> Result<Option<Again>, Box<Response>> {
         let tgt = &change.session.tgt;
         let sso = &request.site.sso;
-        let age = sso.tickets.now().saturating_sub(upstream::proved_at(tgt));
         let limit = match change.place.ends_with(add::CONFIRM) {
             true => SETUP_MS,
             false => FRESH_MS,
@@ -169,8 +167,10 @@ impl Site for Account {
             .map(|factors| factors.of(&tgt.principal.id));
         let own = change.session.key();
         let is_open = record.is_some_and(|record| record.is_ok_and(|one| one.is_open_to(&own)));
-        let is_good = age <= limit && (is_open || is_shown(&tgt.principal));
-        Ok((!is_good).then_some(Again::Password))
+        match request.age_of_proof(tgt) <= limit && (is_open || is_shown(&tgt.principal)) {
+            true => Ok(None),
+            false => request.prove_again(tgt),
+        }
     }
 
     fn frame(_: &SignedInRequest) -> Value {

@@ -458,8 +458,12 @@ impl Admin {
             return Ok(None);
         };
         let are_needed = self.has_factors() || doctor.is_factor_demanded();
-        let (answered, (), duo_failure) =
-            tokio::join!(doctor.ask(), doctor.settle(), self.duo_failure());
+        let (answered, upstreams, (), duo_failure) = tokio::join!(
+            doctor.ask(),
+            self.upstreams(),
+            doctor.settle(),
+            self.duo_failure()
+        );
         let silent = answered
             .iter()
             .map(|(node, exact)| (node.clone(), exact.silent));
@@ -482,6 +486,7 @@ impl Admin {
             in_federation: self.is_in_federation(),
             without_duo: self.without_duo(),
             duo_failure,
+            upstreams,
             ..picture
         }))
     }

@@ -145,7 +145,7 @@ impl RequestContext<'_> {
     }
 
     /// What people call a provider, in the language of the page.
-    fn title_of(&self, provider: &Provider) -> String {
+    pub fn title_of(&self, provider: &Provider) -> String {
         let language = self.text("lang");
         let language = language.split('-').next().unwrap_or_default();
         let titles = provider.settings.title.as_ref().map(|titles| &titles.0);
