@@ -55,6 +55,7 @@ clients: ## signs in with clients of OpenID Connect that others wrote, while nod
 	@.ci/install-tools clients
 	CASTOR_REVISION=$(REVISION) $(CARGO) build --locked --package castor-node $(AS_TESTED)
 	@target/clients-venv/bin/python node/tests/clients/run.py $(TARGET)/debug/castor $(CLIENTS)
+	$(if $(CLIENTS),,@target/clients-venv/bin/python -B node/tests/clients/upstream.py $(TARGET)/debug/castor)
 	$(if $(CLIENTS),,CASTOR_REVISION=$(REVISION) $(CARGO) test --locked --package castor-node $(AS_TESTED) --test it -- --ignored oidc::)
 
 .PHONY: install-tools
