@@ -45,7 +45,7 @@ class Report:
 
 
 def check_all(chosen: list[str], castor: Castor, running: ExitStack, report: Report) -> None:
-    replays: dict[str, Check] = {}
+    slow: dict[str, Iterator[Check]] = {}
     # Apereo CAS is last, and starts meanwhile.
     if "apereo" in chosen:
         apereo = Apereo(castor)
@@ -58,15 +58,15 @@ def check_all(chosen: list[str], castor: Castor, running: ExitStack, report: Rep
             if name in chosen:
                 report.run(name, protocol.checks())
                 with report.trying(f"{name}/replayed"):
-                    replays[name] = protocol.begin_replays()
+                    slow[name] = protocol.begin_slow_checks()
         if "federation" in chosen:
             report.run("federation", Federation(castor, keycloak).checks())
     if "kerberos" in chosen:
         report.run("kerberos", Kerberos(castor, running).checks())
     if "apereo" in chosen:
         report.run("apereo", apereo.checks())
-    for name, replayed in replays.items():
-        report.run(name, iter([replayed]))
+    for name, checks in slow.items():
+        report.run(name, checks)
 
 
 def main() -> int:

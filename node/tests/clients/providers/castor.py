@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from urllib.parse import parse_qs, urlencode, urlsplit
 
@@ -68,7 +68,7 @@ class Castor:
         browser.click(title, stop)
         return browser
 
-    def validate(self, page: Page | str, user: str, attributes: dict[str, str], renew: bool = False) -> str:
+    def validate(self, page: Page | str, user: str, attributes: Mapping[str, object], renew: bool = False) -> str:
         """The ticket with which a way has ended at the application. It must be for this user, with these attributes."""
         url = page if isinstance(page, str) else page.url
         assert url.startswith(self.service + "?ticket="), f"no ticket, but {page}"

@@ -15,6 +15,8 @@ REPLAYS_S = (0, 4, 6, 60)
 # For so long, the browser that has asked may send its answer again, as after a double click.
 DOUBLE_CLICK_S = 5
 LONGEST_SILENCE_S = 5
+# Longer than the clocks may differ.
+OLD_SESSION_S = 70
 
 
 class ThroughKeycloak:
@@ -89,8 +91,8 @@ class ThroughKeycloak:
         self.castor.sign_in_with_password()
         return f"the page named a provider that does not run after {took:.1f} s, and passwords worked"
 
-    def begin_replays(self) -> Check:
-        """Signs in, and sends the answer again in the background. The check waits for the last time."""
+    def begin_slow_checks(self) -> Iterator[Check]:
+        """Signs in, and sends the answer again in the background. The checks wait until a minute has passed."""
         first = self.castor.choose(self.title)
         self.keycloak.sign_in(first, self.person, before(self.castor.url))
         answer, cookies = first.next_step(), first.cookies.copy()
@@ -115,7 +117,15 @@ class ThroughKeycloak:
             replays.result()
             return f"the same answer gave other browsers no session after {', '.join(map(str, REPLAYS_S))} s"
 
-        return replayed
+        def not_new() -> str:
+            time.sleep(max(0, began + OLD_SESSION_S - time.monotonic()))
+            for cookie in [cookie for cookie in first.cookies if cookie.domain.startswith("localhost")]:
+                first.cookies.clear(cookie.domain, cookie.path, cookie.name)
+            first.open(self.castor.login)
+            self.castor.validate(first.click(self.title), self.user, {"isFromNewLogin": False})
+            return "a ticket from an old session at Keycloak did not count as from a new login"
+
+        return iter([replayed, not_new])
 
     def signed_in(self) -> tuple[Browser, str]:
         """A new browser with a session, and its ticket."""
