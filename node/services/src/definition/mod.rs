@@ -10,6 +10,7 @@ mod access;
 mod consent;
 mod document;
 mod lifetimes;
+mod logout;
 mod moment;
 mod oidc;
 mod participation;
@@ -47,6 +48,7 @@ use reader::{Fields, Unknown};
 
 pub use document::{Outline, hide_secrets, whole};
 pub use lifetimes::Lifetimes;
+pub use logout::LogoutType;
 pub use protocol::Protocol;
 pub use reader::{Finding, Report};
 pub use saml::FEDERATION_POLICY;
@@ -75,17 +77,6 @@ impl ResponseType {
         .into_iter()
         .find_map(|(name, kind)| text.eq_ignore_ascii_case(name).then_some(kind))
     }
-}
-
-/// How the application is told of a logout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogoutType {
-    /// A POST from the server.
-    BackChannel,
-    /// Through the browser.
-    FrontChannel,
-    /// Not at all.
-    None,
 }
 
 /// What `serviceId` is compared with, and how.
@@ -297,8 +288,8 @@ impl RegisteredService {
             privacy_url: fields.web_url("privacyUrl"),
             response_type: response_type(fields),
             redirect_url: fields.web_url("redirectUrl"),
-            logout_type: logout_type(fields),
-            logout_urls: logout_urls(fields),
+            logout_type: logout::logout_type(fields),
+            logout_urls: logout::logout_urls(fields),
             lifetimes: lifetimes::read(fields),
             release: release::read(fields, protocol),
             access: access::read(fields),
@@ -666,35 +657,6 @@ fn response_type(fields: &mut Fields<'_, '_>) -> Option<ResponseType> {
         fields.error_at("responseType", "must be REDIRECT, POST or HEADER");
     }
     parsed
-}
-
-fn logout_type(fields: &mut Fields<'_, '_>) -> LogoutType {
-    match fields.text("logoutType").as_deref() {
-        None | Some("BACK_CHANNEL") => LogoutType::BackChannel,
-        Some("FRONT_CHANNEL") => LogoutType::FrontChannel,
-        Some("NONE") => LogoutType::None,
-        Some(_) => {
-            fields.error_at("logoutType", "must be BACK_CHANNEL, FRONT_CHANNEL or NONE");
-            LogoutType::None
-        }
-    }
-}
-
-fn logout_urls(fields: &mut Fields<'_, '_>) -> Vec<String> {
-    let urls: Vec<String> = fields
-        .text("logoutUrl")
-        .iter()
-        .flat_map(|list| list.split(','))
-        .map(|url| url.trim().to_owned())
-        .filter(|url| !url.is_empty())
-        .collect();
-    if !urls.iter().all(|url| reader::is_web_url(url)) {
-        fields.error_at(
-            "logoutUrl",
-            "must be http or https URLs, separated by commas",
-        );
-    }
-    urls
 }
 
 #[cfg(test)]

@@ -1,0 +1,43 @@
+//! Reading `logoutType` and `logoutUrl`.
+
+use super::reader::{self, Fields};
+
+/// How the application is told of a logout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogoutType {
+    /// A POST from the server.
+    BackChannel,
+    /// Through the browser.
+    FrontChannel,
+    /// Not at all.
+    None,
+}
+
+pub(super) fn logout_type(fields: &mut Fields<'_, '_>) -> LogoutType {
+    match fields.text("logoutType").as_deref() {
+        None | Some("BACK_CHANNEL") => LogoutType::BackChannel,
+        Some("FRONT_CHANNEL") => LogoutType::FrontChannel,
+        Some("NONE") => LogoutType::None,
+        Some(_) => {
+            fields.error_at("logoutType", "must be BACK_CHANNEL, FRONT_CHANNEL or NONE");
+            LogoutType::None
+        }
+    }
+}
+
+pub(super) fn logout_urls(fields: &mut Fields<'_, '_>) -> Vec<String> {
+    let urls: Vec<String> = fields
+        .text("logoutUrl")
+        .iter()
+        .flat_map(|list| list.split(','))
+        .map(|url| url.trim().to_owned())
+        .filter(|url| !url.is_empty())
+        .collect();
+    if !urls.iter().all(|url| reader::is_web_url(url)) {
+        fields.error_at(
+            "logoutUrl",
+            "must be http or https URLs, separated by commas",
+        );
+    }
+    urls
+}
