@@ -222,10 +222,23 @@ fn read(path: &Path) -> Vec<u8> {
     std::fs::read(path).unwrap_or_default()
 }
 
+/// Sections that the last release does not know, each with the key without which it does nothing.
+const SWITCHED: [(&str, &str); 1] = [("factors.duo.", "factors.duo.host")];
+
 /// What is compared of settings.
 fn comparable(settings: Vec<Resolved>) -> Named {
+    let is_unset = |key: &str| {
+        let mut all = settings.iter();
+        all.all(|setting| setting.key != key || is_empty(setting.value.as_ref()))
+    };
+    let unused = SWITCHED.into_iter().filter(|(_, switch)| is_unset(switch));
+    let unused: Vec<&str> = unused.map(|(section, _)| section).collect();
+    let is_unused = |setting: &Resolved| {
+        let mut sections = unused.iter();
+        is_new_and_unused(setting) || sections.any(|one| setting.key.starts_with(one))
+    };
     let settings = settings.into_iter();
-    let settings = settings.filter(|setting| is_alike(setting) && !is_new_and_unused(setting));
+    let settings = settings.filter(|setting| is_alike(setting) && !is_unused(setting));
     let settings = settings.map(|setting| {
         let value = format!("{:?}", setting.value);
         (setting.key, value.into_bytes())
