@@ -57,7 +57,8 @@ clients: ## signs in with clients of OpenID Connect that others wrote, while nod
 	@target/clients-venv/bin/python node/tests/clients/run.py $(TARGET)/debug/castor $(CLIENTS)
 	$(if $(CLIENTS),,@target/clients-venv/bin/python node/tests/clients/duo.py $(TARGET)/debug/castor)
 	$(if $(CLIENTS),,@target/clients-venv/bin/python -B node/tests/clients/upstream.py $(TARGET)/debug/castor)
-	$(if $(CLIENTS),,CASTOR_REVISION=$(REVISION) $(CARGO) test --locked --package castor-node $(AS_TESTED) --test it -- --ignored oidc::)
+	$(if $(CLIENTS),,CASTOR_REVISION=$(REVISION) $(CARGO) test --locked --package castor-node $(AS_TESTED) --test it -- --ignored oidc:: passkeys::)
+	$(if $(CLIENTS),,CASTOR_REVISION=$(REVISION) $(CARGO) test --locked --package castor-node $(AS_TESTED) --test system -- --ignored passkeys::)
 
 .PHONY: install-tools
 install-tools: ## what the tests need beside Rust: nginx, Chromium, client software of others

@@ -48,6 +48,9 @@ pub struct Person {
 pub struct Thing {
     pub name: String,
     pub since: String,
+    /// Whether it signs in without a password.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub passkey: bool,
 }
 
 /// A pass that works in place of a second factor for some hours.

@@ -5,7 +5,7 @@
 
 use castor_proto::ticket::Principal;
 
-use super::{Chain, Rejection, Verdict, is_taken};
+use super::{AccountDetails, Chain, Rejection, Verdict, is_taken};
 
 /// What tells a person from others who had the same name, or will have it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -24,6 +24,15 @@ impl Identity {
     /// The id of somebody in a source.
     pub fn new(source: &str, value: &str) -> Self {
         Self::Id(format!("{source}:{value}"))
+    }
+
+    /// Whether this is the person of whom this id was stored; it is empty where the source had none.
+    pub fn is_that_of(&self, stored: &str) -> bool {
+        match self {
+            Self::Id(id) => id == stored,
+            Self::Name => stored.is_empty(),
+            Self::Untold => false,
+        }
     }
 
     /// The id, if it is known.
@@ -61,8 +70,8 @@ pub struct Admitted {
     /// The user, with the attributes that the sources have. Whoever starts a session with them first takes out those that only a
     /// sign-in may set, with `without_marks` of `services::factors`.
     pub principal: Principal,
-    /// What tells them from others with this name.
-    pub identity: Identity,
+    /// What tells them from others with this name, and the state of their password.
+    pub details: AccountDetails,
     /// The name of the handler that knows them.
     pub handler: &'static str,
     /// Optional sources of attributes that did not answer.
@@ -86,6 +95,44 @@ impl Chain {
                 Admission::Yes(Box::new(admitted))
             }
             None => Admission::NotNow,
+        }
+    }
+
+    /// The same for the person who had this name when their id was stored, whatever they are called now. Whoever has the name
+    /// instead is [`Rejection::UnknownUser`].
+    pub async fn admit_owner(&self, username: &str, id: &str) -> Admission {
+        let is_owner = |found: &Admitted| found.details.identity.is_that_of(id);
+        let mut admission = self.admit(username).await;
+        let handlers = self.handlers.load();
+        let source = id
+            .split_once(':')
+            .and_then(|(source, _)| handlers.iter().find(|one| one.name() == source));
+        let is_settled = match &admission {
+            Admission::Yes(found) => is_owner(found),
+            Admission::No(_) => false,
+            Admission::NotNow => true,
+        };
+        if let Some(source) = source.filter(|_| !is_settled) {
+            admission = match source
+                .trace(username, id)
+                .await
+                .map(|trace| trace.now_called)
+            {
+                None => Admission::NotNow,
+                Some(None) => Admission::No(Rejection::UnknownUser),
+                Some(Some(name)) if name == username => admission,
+                Some(Some(name)) => self.admit(&name).await,
+            };
+        }
+        match admission {
+            Admission::Yes(found) if !is_owner(&found) => Admission::No(Rejection::UnknownUser),
+            Admission::Yes(found) => {
+                // The sign-in goes on, and needs no second search.
+                let (name, identity) = (found.principal.id.clone(), found.details.identity.clone());
+                self.identities.insert(name, identity).await;
+                Admission::Yes(found)
+            }
+            other => other,
         }
     }
 
@@ -136,7 +183,7 @@ impl Chain {
     /// The same without what is remembered since the last sign-in.
     pub async fn identify_now(&self, username: &str) -> Identity {
         match self.find(username).await {
-            Ok(found) => found.identity,
+            Ok(found) => found.details.identity,
             // Such a source tells it only at the sign-in.
             Err(Admission::No(Rejection::UnknownUser)) if self.is_blind() => Identity::Name,
             Err(_) => Identity::Untold,
@@ -165,7 +212,7 @@ impl Chain {
                     return match is_taken(earlier, username, &principal.id).await {
                         Some(false) => Ok(Admitted {
                             principal,
-                            identity: known.identity,
+                            details: known,
                             handler: handler.name(),
                             without: Vec::new(),
                         }),

@@ -17,8 +17,16 @@ pub(super) const ATTRIBUTES: [&str; 2] = [
     "msDS-UserPasswordExpiryTimeComputed",
 ];
 
-/// Attributes with the end of an account: FreeIPA's and Active Directory's.
-pub(super) const ENDS: [&str; 2] = ["krbPrincipalExpiration", "accountExpires"];
+/// Attributes with the end of an account: FreeIPA's, Active Directory's, and that of Unix accounts.
+pub(super) const ENDS: [&str; 3] = ["krbPrincipalExpiration", "accountExpires", "shadowExpire"];
+
+/// Attributes and values of a password that an administrator has set, and that its owner must change: of OpenLDAP, of Active
+/// Directory, and of 389 Directory Server.
+pub(super) const RESETS: [(&str, &str); 3] = [
+    ("pwdReset", "TRUE"),
+    ("pwdLastSet", "0"),
+    ("passwordExpirationTime", "19700101000000Z"),
+];
 
 /// Seconds from 1601, the epoch of Active Directory, to 1970.
 const SINCE_1601: i64 = 11_644_473_600;
@@ -72,12 +80,41 @@ fn since_1601(text: &str) -> Option<Timestamp> {
         .filter(|_| (1..i64::MAX).contains(&steps))
 }
 
+/// Whether the entry alone says that the password must be changed.
+pub(super) fn is_reset(entry: &Entry, now: Timestamp) -> bool {
+    let says = |(name, value): &(&str, &str)| {
+        entry
+            .text(name)
+            .is_some_and(|text| text.eq_ignore_ascii_case(value))
+    };
+    RESETS.iter().any(says) || must_change(entry, None, now)
+}
+
+/// The notice for somebody who types no password. One that has expired does so in 0 seconds.
+pub(super) fn notice_without_bind(
+    entry: &Entry,
+    warn_before: Duration,
+    now: Timestamp,
+) -> Option<Notice> {
+    let is_over = end(entry).is_some_and(|end| end <= now);
+    notice(
+        entry,
+        is_over.then_some(Notice::ExpiresIn(0)),
+        warn_before,
+        now,
+    )
+}
+
 /// Whether the account has ended.
 pub(super) fn has_ended(entry: &Entry, now: Timestamp) -> bool {
-    let [of_free_ipa, active_directory] = ENDS.map(|name| entry.text(name));
+    let [of_free_ipa, active_directory, of_unix] = ENDS.map(|name| entry.text(name));
+    let days = of_unix
+        .and_then(|text| text.parse::<i64>().ok())
+        .filter(|days| *days > 0);
     let ends = [
         of_free_ipa.and_then(free_ipa),
         active_directory.and_then(since_1601),
+        days.and_then(|days| Timestamp::from_second(days.checked_mul(86_400)?).ok()),
     ];
     ends.into_iter().flatten().any(|end| end <= now)
 }

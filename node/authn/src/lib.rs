@@ -132,6 +132,8 @@ pub struct AccountDetails {
     pub identity: Identity,
     /// A notice about the password.
     pub notice: Option<Notice>,
+    /// Whether the password must be changed. Only an admission says so: a sign-in with that password is refused.
+    pub must_change: bool,
 }
 
 impl Verdict {
@@ -586,13 +588,14 @@ mod tests {
         let known = AccountDetails {
             identity: Identity::new("second", "4711"),
             notice: None,
+            must_change: false,
         };
         let yes = || Verdict::Accepted(person.clone(), known.clone());
         let unknown = || Verdict::Rejected(Rejection::UnknownUser);
         let disabled = || Verdict::Rejected(Rejection::Disabled);
         let admitted = Admission::Yes(Box::new(Admitted {
             principal: person.clone(),
-            identity: Identity::Id("second:4711".into()),
+            details: known.clone(),
             handler: "second",
             without: vec![],
         }));

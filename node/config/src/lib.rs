@@ -32,6 +32,7 @@ mod notice;
 mod oidc;
 mod ops;
 mod outbound;
+mod passkeys;
 pub mod percent;
 pub mod reference;
 mod saml;
@@ -72,6 +73,7 @@ pub use notice::{Moment, Note, WebNotice, WebNoticeText};
 pub use oidc::{Assigned, Oidc};
 pub use ops::Ops;
 pub use outbound::{HostSuffix, Outbound, ProxyUrl};
+pub use passkeys::Passkeys;
 pub use saml::{AttributeValue, AttributeValues, Saml, SubjectId};
 pub use services::Services;
 pub use source::Sources;
@@ -111,6 +113,8 @@ section! {
         authn: Authn,
         /// What people show besides their password.
         factors: Factors,
+        /// Who needs no password.
+        passkeys: Passkeys,
         /// Which applications may ask.
         services: Services,
         /// What happens after signing out.
@@ -217,6 +221,7 @@ impl Config {
         self.outbound.check(reader);
         self.audit.check(reader);
         self.mail.check(reader);
+        self.passkeys.check(reader, self);
         self.web.notice.check(reader);
         let public_url = self.http.public_url.as_ref();
         if public_url.is_none() && !self.authn.upstream.0.is_empty() {

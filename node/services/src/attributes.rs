@@ -21,8 +21,11 @@ pub fn seen_by_rules<'a>(
     let is_fact = name.eq_ignore_ascii_case("credentialType");
     let values = get(attributes, name).unwrap_or_default();
     // A sign-in at another provider has noted its kind among the attributes.
-    let by_password = is_fact && get(attributes, super::upstream::MARK).is_none();
-    let fact = by_password.then_some("UsernamePasswordCredential");
+    let is_own = is_fact && get(attributes, super::upstream::MARK).is_none();
+    let fact = is_own.then(|| match get(attributes, super::factors::PASSKEY) {
+        Some(_) => "WebAuthnCredential",
+        None => "UsernamePasswordCredential",
+    });
     values.iter().map(String::as_str).chain(fact)
 }
 

@@ -1,11 +1,16 @@
 //! Authentication contexts: how SAML 2 service providers say in which way people must sign in, and learn how somebody did.
 
+use std::sync::Arc;
+
 use castor_proto::ticket::Principal;
 
+use super::RegisteredService;
 use super::factor_policy::{FactorPolicy, is_satisfied};
-use super::factors::{Factor, is_shown};
+use super::factors::{Factor, is_by_passkey, is_shown};
 
-/// A password over HTTPS: every sign-in has this.
+/// A password, and nothing in its place.
+const PASSWORD: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:Password";
+/// A password over HTTPS. Every sign-in has this, also one with a passkey: many applications ask for it out of habit.
 pub const PASSWORD_PROTECTED: &str =
     "urn:oasis:names:tc:SAML:2.0:ac:classes:PasswordProtectedTransport";
 /// A password and a second factor.
@@ -23,7 +28,10 @@ pub struct Context {
 }
 
 /// All that can be true of a sign-in, the preferred name of each strength first.
-pub const CONTEXTS: [Context; 7] = [
+pub const CONTEXTS: [Context; 9] = [
+    phishing_resistant("https://refeds.org/profile/mfa/phr"),
+    // The same in OpenID Connect.
+    phishing_resistant("phr"),
     Context {
         class: MULTI_FACTOR,
         strength: 3,
@@ -41,9 +49,17 @@ pub const CONTEXTS: [Context; 7] = [
     },
     with_password(PASSWORD_PROTECTED, 2),
     with_password("https://refeds.org/profile/sfa", 2),
-    with_password("urn:oasis:names:tc:SAML:2.0:ac:classes:Password", 1),
+    with_password(PASSWORD, 1),
     with_password("urn:oasis:names:tc:SAML:2.0:ac:classes:unspecified", 0),
 ];
+
+const fn phishing_resistant(class: &'static str) -> Context {
+    Context {
+        class,
+        strength: 4,
+        factors: &[Factor::Key],
+    }
+}
 
 const fn with_password(class: &'static str, strength: u8) -> Context {
     Context {
@@ -64,10 +80,29 @@ impl Context {
         !self.factors.is_empty()
     }
 
+    /// Whether a passkey does not do.
+    pub fn wants_password(&self) -> bool {
+        self.class == PASSWORD
+    }
+
     /// Whether somebody signed in like this. A browser that is remembered is no second factor.
     pub fn is_true_of(&self, principal: &Principal) -> bool {
+        if self.wants_password() {
+            return !is_by_passkey(principal);
+        }
         let policy = FactorPolicy::default();
         !self.wants_factor()
             || (is_shown(principal) && is_satisfied(principal, self.factors, &policy))
     }
+}
+
+/// The definition of an application that accepts only these ways of signing in, if they rule out a passkey.
+pub fn without_passkeys(
+    registered: &RegisteredService,
+    accepted: &[&Context],
+) -> Option<Arc<RegisteredService>> {
+    let is_only = !accepted.is_empty() && accepted.iter().all(|one| one.wants_password());
+    let mut changed = is_only.then(|| registered.clone())?;
+    changed.handlers.wants_password = true;
+    Some(Arc::new(changed))
 }

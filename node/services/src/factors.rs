@@ -23,7 +23,10 @@ pub const DAY_PASS: &str = "castorDayPass";
 /// What the audit log has in place of a factor if the pass for a day stood for it.
 pub const BY_DAY_PASS: &str = "mfa-gauth, by a pass for a day";
 
-const MARKS: [&str; 5] = [CONTEXT, BYPASSED, REMEMBERED, DAY_PASS, EXCUSED];
+/// The attribute of a session that began with a passkey, and without a password. No application gets it.
+pub const PASSKEY: &str = "castorPasskey";
+
+const MARKS: [&str; 6] = [CONTEXT, BYPASSED, REMEMBERED, DAY_PASS, EXCUSED, PASSKEY];
 
 /// A kind of second factor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,6 +153,20 @@ pub fn note_day_pass(principal: &mut Principal, factor: &str, end: u64) {
     principal.attributes.push(mark);
 }
 
+/// Notes that a passkey stood for the password.
+pub fn note_passkey(principal: &mut Principal) {
+    attributes::set(
+        &mut principal.attributes,
+        PASSKEY.to_owned(),
+        vec!["true".to_owned()],
+    );
+}
+
+/// Whether a passkey stood for the password.
+pub fn is_by_passkey(principal: &Principal) -> bool {
+    !values(principal, PASSKEY).is_empty()
+}
+
 /// What a sign-in noted about its factors, for applications.
 pub fn marks(attributes: &[(String, Vec<String>)]) -> impl Iterator<Item = &(String, Vec<String>)> {
     attributes
@@ -159,7 +176,7 @@ pub fn marks(attributes: &[(String, Vec<String>)]) -> impl Iterator<Item = &(Str
 
 /// Whether an attribute is a mark that no application gets.
 pub fn is_hidden(name: &str) -> bool {
-    name == DAY_PASS || name == EXCUSED
+    [DAY_PASS, EXCUSED, PASSKEY].contains(&name)
 }
 
 /// The attributes of a person without those that only a sign-in may set.

@@ -9,6 +9,8 @@ pub struct Handlers {
     pub required: Vec<String>,
     /// The person's handler must not be one of these.
     pub excluded: Vec<String>,
+    /// A passkey does not stand for the password. Here signing in again does help.
+    pub wants_password: bool,
 }
 
 impl Handlers {

@@ -56,7 +56,14 @@ impl RegisteredService {
     /// which ends it when the person leaves; rules see [`HANDLER`].
     pub(crate) fn takes_sign_in(&self, principal: &Principal, handler: &str) -> bool {
         let provider = provider(principal);
-        self.takes_way(provider) && (provider.is_some() || self.handlers.admit(handler))
+        self.takes_way_of(principal) && (provider.is_some() || self.handlers.admit(handler))
+    }
+
+    /// The same without the handler, which another sign-in would not change.
+    pub(crate) fn takes_way_of(&self, principal: &Principal) -> bool {
+        let lacks_password =
+            self.handlers.wants_password && super::factors::is_by_passkey(principal);
+        self.takes_way(provider(principal)) && !lacks_password
     }
 }
 

@@ -58,7 +58,11 @@ impl Assembly {
         let changes = shared.people.directories.changes();
         let troubles = directories::Troubles::new(&shared.metrics.degraded);
         let absent = absent::follow_all(changes, operators.clone(), handle.clone(), troubles);
-        let leavers = leavers::follow(&checked.users, operators.clone(), handle);
+        let leavers = leavers::follow(
+            &checked.users,
+            (operators.clone(), routers.sso.factors.clone()),
+            handle,
+        );
         let doctor = tokio::spawn(shared.doctor.clone().follow());
         let kept = tokio::spawn(shared.snapshots.clone().take_back());
         let saml = Sources::new(shared, checked.services.registry());

@@ -1,4 +1,4 @@
-//! Ends the sessions of people who were disabled in the users file or removed from it.
+//! Ends the sessions of people who were disabled in the users file or removed from it, and the passkeys of the removed ones.
 //!
 //! Each change is followed by further looks: a sign-in that was accepted just before the change starts its session just
 //! after it, and a missing name may come back with the rest of the file. The sessions end on every node.
@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use castor_authn::Authenticator as _;
 use castor_authn::file::{FileAuthenticator, REMOVED_AFTER};
 use castor_operators::admin::{Actor, Admin, Filter, LIMIT_MAX};
+use castor_sso::factors::Factors;
 
 /// Pauses between the looks: the first covers the time between a password check and the start of the session, the
 /// second the time for which a name may be missing.
@@ -23,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Ends these sessions as long as the node runs.
 pub(super) fn follow(
     users: &Arc<FileAuthenticator>,
-    admin: Admin,
+    (admin, factors): (Admin, Option<Factors>),
     handle: &Handle,
 ) -> JoinHandle<()> {
     let (users, mut progress) = (Arc::clone(users), handle.progress());
@@ -47,6 +48,7 @@ pub(super) fn follow(
                 }
                 end_sessions(&admin, &users).await;
             }
+            end_passkeys(factors.as_ref(), &users).await;
             let users = Arc::clone(&users);
             let forgetting =
                 tokio::task::spawn_blocking(move || users.forget_leavers(&users.leavers()));
@@ -54,6 +56,20 @@ pub(super) fn follow(
             let _ = forgetting.await;
         }
     })
+}
+
+/// Where the file has no ids, the passkey of somebody who was removed would open the account of the next one with this name.
+async fn end_passkeys(factors: Option<&Factors>, users: &FileAuthenticator) {
+    let Some(factors) = factors else {
+        return;
+    };
+    for name in users.leavers() {
+        if users.knows(&name).await == Some(false)
+            && let Err(error) = factors.end_passkeys(&name).await
+        {
+            tracing::warn!(%error, "a removed user may still have passkeys; run `castor factors reset` before the name is used again");
+        }
+    }
 }
 
 async fn end_sessions(admin: &Admin, users: &FileAuthenticator) {

@@ -28,7 +28,7 @@ const NO_SCRIPTS: Look = Look {
 };
 
 /// Saves a screenshot in target/screenshots for manual review; fails if it is blank.
-fn picture(browser: &Browser, name: &str) {
+pub(crate) fn picture(browser: &Browser, name: &str) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/screenshots");
     fs::create_dir_all(&folder).expect("a folder in target");
     let png = browser.screenshot();
@@ -42,14 +42,14 @@ fn picture(browser: &Browser, name: &str) {
 }
 
 /// Waits until the browser shows a page whose URL starts with `address`.
-fn arrives(browser: &Browser, address: &str) {
+pub(crate) fn arrives(browser: &Browser, address: &str) {
     let there = || browser.url().starts_with(address).then_some(());
     wait::until(address, Duration::from_secs(10), there);
 }
 
 /// Checks that the page needs no horizontal scrolling. Right after loading, a page has the width of a large screen
 /// until the browser has read its viewport.
-fn fits(browser: &Browser, look: &Look, name: &str) {
+pub(crate) fn fits(browser: &Browser, look: &Look, name: &str) {
     let wanted = format!("{name} fits on {}", look.width);
     wait::until(&wanted, Duration::from_secs(5), || {
         let layout = browser.layout();

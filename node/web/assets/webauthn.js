@@ -98,3 +98,11 @@
     });
   }
 }());
+
+// Tells the password manager what an element with data-signals says: the present name, and which keys are left.
+for (const element of document.querySelectorAll("[data-signals]")) {
+  for (const [name, details] of Object.entries(JSON.parse(element.dataset.signals))) {
+    // Browsers that cannot do it lose nothing.
+    Promise.resolve().then(() => PublicKeyCredential[name](details)).catch(() => {});
+  }
+}

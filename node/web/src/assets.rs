@@ -21,6 +21,7 @@ const STYLE: &str = include_str!("../assets/castor.css");
 const SUBMIT: &str = include_str!("../assets/submit.js");
 const LOGOUT: &str = include_str!("../assets/logout.js");
 const WEBAUTHN: &str = include_str!("../assets/webauthn.js");
+const PASSKEY: &str = include_str!("../assets/passkey.js");
 const CONSOLE: &str = include_str!("../assets/console.css");
 const CONSOLE_SCRIPT: &str = include_str!("../assets/console.js");
 const LOGO: &str = include_str!("../assets/logo.svg");
@@ -63,6 +64,7 @@ impl Assets {
             ("submit.js", SUBMIT.to_owned()),
             ("logout.js", LOGOUT.to_owned()),
             ("webauthn.js", WEBAUTHN.to_owned()),
+            ("passkey.js", PASSKEY.to_owned()),
             ("console.css", CONSOLE.to_owned()),
             ("console.js", CONSOLE_SCRIPT.to_owned()),
             ("logo.svg", coloured(LOGO)),

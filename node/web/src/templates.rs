@@ -15,7 +15,7 @@ const TEMPLATES_MAX: usize = 64;
 /// Most instructions of one page; the built-in pages need a few hundred.
 const FUEL: u64 = 100_000;
 
-const BUILT_IN: [(&str, &str); 24] = [
+const BUILT_IN: [(&str, &str); 25] = [
     ("base.html", include_str!("../templates/base.html")),
     ("facts.html", include_str!("../templates/facts.html")),
     ("login.html", include_str!("../templates/login.html")),
@@ -66,6 +66,7 @@ const BUILT_IN: [(&str, &str); 24] = [
         "still_signed_in.html",
         include_str!("../templates/still_signed_in.html"),
     ),
+    ("passkey.html", include_str!("../templates/passkey.html")),
     ("post.html", include_str!("../templates/post.html")),
 ];
 

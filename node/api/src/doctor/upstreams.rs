@@ -43,14 +43,15 @@ impl Upstreams {
 pub(super) fn examine(picture: &Picture, now: i64) -> Option<Outcome> {
     let upstreams = &picture.upstreams;
     let summary = upstreams.summary();
-    if summary.is_empty() && upstreams.definitions.is_empty() {
+    let lacks = templates(upstreams);
+    if summary.is_empty() && upstreams.definitions.is_empty() && lacks.is_empty() {
         return None;
     }
     let mut findings = metadata(upstreams);
     findings.extend(summary.iter().flat_map(|one| certificates(one, now)));
     findings.extend(directories(upstreams, &summary));
     findings.extend(definitions(&upstreams.definitions));
-    findings.extend(templates(upstreams));
+    findings.extend(lacks);
     let mut silent = running(picture);
     silent.retain(|node| !upstreams.nodes.contains_key(*node));
     let untested = (!silent.is_empty()).then(|| {

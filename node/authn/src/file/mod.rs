@@ -71,7 +71,7 @@ impl User {
         let identity = self.identity.clone();
         let known = AccountDetails {
             identity,
-            notice: None,
+            ..AccountDetails::default()
         };
         Verdict::Accepted(self.principal.clone(), known)
     }

@@ -101,10 +101,14 @@ impl LdapAuthenticator {
         let mut fetched: Vec<String> = attributes.iter().map(|(here, _)| here.clone()).collect();
         fetched.push(settings.user_name.clone());
         fetched.extend(
-            [expiry::ATTRIBUTES, expiry::ENDS]
-                .concat()
-                .into_iter()
-                .map(str::to_owned),
+            [
+                &expiry::ATTRIBUTES[..],
+                &expiry::ENDS,
+                &expiry::RESETS.map(|(name, _)| name),
+            ]
+            .concat()
+            .into_iter()
+            .map(str::to_owned),
         );
         let ids = ids(settings);
         // Such attributes come only if they are asked for by name.
@@ -344,7 +348,14 @@ impl LdapAuthenticator {
         match self.principal(person, typed) {
             Some(principal) => {
                 let identity = self.identity(&person.entry);
-                Verdict::Accepted(principal, AccountDetails { identity, notice })
+                Verdict::Accepted(
+                    principal,
+                    AccountDetails {
+                        identity,
+                        notice,
+                        must_change: false,
+                    },
+                )
             }
             None => {
                 tracing::error!(
@@ -530,7 +541,8 @@ impl Authenticator for LdapAuthenticator {
                     let identity = self.identity(&person.entry);
                     let known = AccountDetails {
                         identity,
-                        notice: None,
+                        notice: expiry::notice_without_bind(&person.entry, self.warn_before, now),
+                        must_change: expiry::is_reset(&person.entry, now),
                     };
                     Verdict::Accepted(principal, known)
                 }

@@ -169,9 +169,10 @@ fn list(found: &People) -> Done {
 /// The apps or keys of a person. `none` stands for a person without.
 fn factors(all: &[Thing], none: &str) -> String {
     let since = |one: &Thing| one.since.chars().take(10).collect::<String>();
+    let kind = |one: &Thing| if one.passkey { "passkey, " } else { "" };
     let all: Vec<String> = all
         .iter()
-        .map(|one| format!("{} ({})", harmless(&one.name), since(one)))
+        .map(|one| format!("{} ({}{})", harmless(&one.name), kind(one), since(one)))
         .collect();
     match all.as_slice() {
         [] => none.to_owned(),

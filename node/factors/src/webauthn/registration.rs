@@ -43,10 +43,13 @@ impl RelyingParty {
     ) -> String {
         let algorithms = ALGORITHMS.map(|number| json!({"type": "public-key", "alg": number}));
         // A passkey takes up memory in a hardware key, of which some have little.
-        let resident = match purpose {
-            Purpose::SecondFactor => "discouraged",
-            Purpose::Passkey => "preferred",
-        };
+        let mut selection =
+            json!({"residentKey": "discouraged", "userVerification": purpose.user_verification()});
+        if purpose == Purpose::Passkey {
+            selection["residentKey"] = "required".into();
+            // Older browsers know only this word.
+            selection["requireResidentKey"] = true.into();
+        }
         for_page(&json!({
             "rp": {"id": self.id(), "name": self.name()},
             "user": {"id": base64url::encode(person.handle), "name": person.name, "displayName": person.name},
@@ -54,7 +57,7 @@ impl RelyingParty {
             "pubKeyCredParams": algorithms,
             "timeout": TIMEOUT_MS,
             "excludeCredentials": descriptors(person.credentials),
-            "authenticatorSelection": {"residentKey": resident, "userVerification": purpose.user_verification()},
+            "authenticatorSelection": selection,
             "attestation": "none",
         }))
     }

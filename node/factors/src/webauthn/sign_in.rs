@@ -45,6 +45,11 @@ impl Assertion {
         read_answer(answer)
     }
 
+    /// The id of the key, as the browser has written it.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
     /// For whom the key was made, if it says so. Passkeys do: find the [`Person`] with it when nobody has typed a name.
     pub fn user_handle(&self) -> Option<&[u8]> {
         // Some password managers send an empty handle instead of none.
@@ -81,6 +86,25 @@ impl RelyingParty {
             "allowCredentials": descriptors(credentials),
             "userVerification": purpose.user_verification(),
         }))
+    }
+
+    /// What a page tells password managers about a person, as JSON by the names of the browser's calls. With `is_complete`,
+    /// they may delete all other keys of this person.
+    pub fn signals(&self, person: &Person<'_>, is_complete: bool) -> String {
+        let (party, user) = (self.id(), base64url::encode(person.handle));
+        let mut signals = json!({
+            "signalCurrentUserDetails": {"rpId": party, "userId": user, "name": person.name, "displayName": person.name},
+        });
+        if is_complete {
+            let ids: Vec<&str> = person
+                .credentials
+                .iter()
+                .map(|key| key.id.as_str())
+                .collect();
+            signals["signalAllAcceptedCredentials"] =
+                json!({"rpId": party, "userId": user, "allAcceptedCredentialIds": ids});
+        }
+        for_page(&signals)
     }
 
     /// Verifies the answer to [`Self::request_options`].

@@ -10,13 +10,13 @@ use http::StatusCode;
 use minijinja::{Value, context};
 use zeroize::Zeroizing;
 
-use super::SignedInRequest;
+use super::{SignedInRequest, passkeys};
 use castor_ops::audit::Action;
 use castor_services::factors::{Factor, is_shown};
 use castor_sso::cas::sites::ACCOUNT;
 use castor_sso::factors::kinds::{self, Answer, Asking, Seed};
 use castor_sso::factors::record::NotAdded;
-use castor_sso::factors::{Record, Shown};
+use castor_sso::factors::{Factors, Record, Shown};
 use castor_sso::mail::What;
 use castor_web::pages::ErrorKind;
 use castor_web::paths::LOGIN;
@@ -124,7 +124,11 @@ pub(super) async fn begin(request: SignedInRequest, factor: Factor) -> Response 
     match request.may_add(factor) {
         Ok(record) if !request.is_owner(&record).await => request.context().error(ErrorKind::Busy),
         Ok(record) => {
-            let seed = Seed::new(&request.site.sso.rng, &record);
+            let mut seed = Seed::new(&request.site.sso.rng, &record);
+            seed.is_passkey = factor == Factor::Key && request.given("passkey") == "true";
+            if seed.is_passkey && !request.can_make_passkey() {
+                return request.refused("", "account_passkey_off", &[]);
+            }
             request.offer(factor, &record, &seed, None)
         }
         Err(refusal) => *refusal,
@@ -167,6 +171,9 @@ pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Respons
         if !record.is_guarded() {
             record.owner = identity.id().unwrap_or_default().to_owned();
         }
+        if seed.is_passkey && !passkeys::bind(record, &identity) {
+            return Err(NotAdded::Owner);
+        }
         record.begin_in(&request.session.key());
         let name = add(record)?;
         Ok((name, !record.recovery.is_empty()))
@@ -177,16 +184,39 @@ pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Respons
     {
         Ok(Ok(added)) => added,
         Ok(Err(NotAdded::Full(_))) => return request.refused("", "account_full", &[]),
+        Ok(Err(NotAdded::Owner)) => return request.refused("", "account_passkey_owner", &[]),
         Ok(Err(NotAdded::Late)) => return request.refused("", &late, &[]),
         Err(error) => return request.not_saved(&error),
     };
-    let (what, context) = (format!("{}: {name}", names.recorded), request.context());
-    context.audit(Action::SecondFactorRegistered, Some(request.person()), what);
-    request.tell(What::Added(factor), request.given("sealed"));
-    context.bind(factors, request.person());
-    let said = match has_codes {
-        true => format!("account_{}_added", names.thing),
-        false => "account_added_without_codes".to_owned(),
-    };
-    request.done("", &said, &[("name", name)])
+    request.added(factors, (factor, seed.is_passkey), name, has_codes)
+}
+
+impl SignedInRequest {
+    /// Records a new thing, and tells its owner.
+    fn added(
+        &self,
+        factors: &Factors,
+        (factor, is_passkey): (Factor, bool),
+        name: String,
+        has_codes: bool,
+    ) -> Response {
+        let (names, context) = (factor.names(), self.context());
+        let (thing, recorded, mail) = match is_passkey {
+            true => ("passkey", "a passkey", What::Passkey),
+            false => (names.thing, names.recorded, What::Added(factor)),
+        };
+        context.audit(
+            Action::SecondFactorRegistered,
+            Some(self.person()),
+            format!("{recorded}: {name}"),
+        );
+        self.tell(mail, self.given("sealed"));
+        context.bind(factors, self.person());
+        let said = match (has_codes, is_passkey) {
+            (true, _) => format!("account_{thing}_added"),
+            (false, true) => "account_passkey_added_without_codes".to_owned(),
+            (false, false) => "account_added_without_codes".to_owned(),
+        };
+        self.done("", &said, &[("name", name)])
+    }
 }

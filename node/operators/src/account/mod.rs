@@ -6,6 +6,7 @@
 //! | `page` | what the page shows |
 //! | [`add`] | adds apps and security keys |
 //! | [`registered`] | renames and removes them |
+//! | [`passkeys`] | lets keys work without a password |
 //! | [`needed_factors`] | which of them something demands |
 //! | [`codes`] | makes recovery codes |
 //! | [`applications`] | what applications may learn, and takes it back |
@@ -19,6 +20,7 @@ mod applications;
 mod codes;
 mod needed_factors;
 mod page;
+mod passkeys;
 mod places;
 mod registered;
 
@@ -106,6 +108,7 @@ impl Account {
             )
             .route(&self.at(registered::RENAME), post(registered::rename))
             .route(&self.at(registered::REMOVE), post(registered::remove))
+            .route(&self.at(passkeys::ALONE), post(passkeys::set_alone))
             .route(&self.at(codes::NEW), post(codes::make))
             .route(&self.at(places::FORGET), post(places::forget))
             .route(&self.at(places::END), post(places::end))

@@ -57,7 +57,7 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
         }
     });
     let applications = request.applications().await;
-    let demands = request.demands();
+    let (demands, passkeys) = (request.demands(), request.passkeys(&record).await);
     let asks = |demand: &Demand| {
         context! { by => demand.by.as_deref(), only => demand.only().map(|factor| factor.names().thing) }
     };
@@ -68,6 +68,7 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
             provider => provider_of(&request, &request.session.tgt.principal),
             sessions_total => found.total,
             applications,
+            passkeys,
             demands => demands.iter().map(asks).collect::<Vec<_>>(),
             frozen => !factors.can_change(),
             // What most people choose comes first.
@@ -88,8 +89,11 @@ fn provider_of(request: &SignedInRequest, person: &Principal) -> Option<String> 
 fn kind(request: &SignedInRequest, record: &Record, demands: &[Demand], factor: Factor) -> Value {
     let kind = kinds::of(factor);
     let rows = kind.things(record).into_iter();
-    let rows =
-        rows.map(|thing| context! { id => thing.id, name => thing.name, since => thing.since });
+    let rows = rows.map(|thing| {
+        let key = record.keys.iter().find(|key| key.credential.id == thing.id);
+        let (alone, used) = (key.map(|key| key.alone), key.and_then(|key| key.used));
+        context! { id => thing.id, name => thing.name, since => thing.since, alone, used }
+    });
     let rows: Vec<_> = rows.collect();
     let had = record.factors();
     let mut left = had.clone();

@@ -67,7 +67,11 @@ pub(super) async fn remove(request: SignedInRequest) -> Response {
             let context = request.context();
             context.audit(Action::SecondFactorRemoved, Some(request.person()), what);
             request.tell(What::Removed(factor), &request.client.request_id);
-            request.done("", "account_removed", &[("name", name)])
+            let place = match request.has_passkeys() {
+                true => format!("?{}", super::passkeys::REMOVED),
+                false => String::new(),
+            };
+            request.done(&place, "account_removed", &[("name", name)])
         }
         Ok(Err(Stays::Unknown)) => request.refused("", "account_gone", &[]),
         Ok(Err(Stays::Needed(name))) => request.refused("", "account_needed", &[("name", name)]),

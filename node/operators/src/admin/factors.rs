@@ -248,6 +248,7 @@ fn shown(record: &Record, now: u64, factors: Option<&Factors>) -> Person {
         let things = things.map(|one| Thing {
             name: one.name.to_owned(),
             since: clock::stamp(one.since),
+            passkey: record.is_passkey(one.id),
         });
         things.collect()
     };

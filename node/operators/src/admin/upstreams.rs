@@ -140,10 +140,13 @@ fn states(sso: &Sso) -> Vec<UpstreamState> {
 
 fn of_node(sso: &Sso) -> NodeUpstreams {
     let providers = states(sso);
-    let templates = match providers.is_empty() {
+    let mut templates = match providers.is_empty() {
         true => Vec::new(),
         false => sso.web.look().lacks_for_upstreams(),
     };
+    if sso.config.load().passkeys.is_on() {
+        templates.extend(sso.web.look().lacks_for_passkeys());
+    }
     NodeUpstreams {
         providers,
         templates: templates.into_iter().map(str::to_owned).collect(),

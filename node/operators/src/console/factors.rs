@@ -121,6 +121,8 @@ fn row(request: &SignedInRequest, record: &Record) -> Value {
             let is_token = apps.any(|app| app.id == one.id && app.token().is_some());
             let kind = if is_token {
                 "token"
+            } else if record.is_passkey(one.id) {
+                "passkey"
             } else {
                 factor.names().shown
             };

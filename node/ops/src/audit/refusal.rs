@@ -80,6 +80,12 @@ reasons! {
     WrongKey = "wrong_security_key":
         "The answer of the security key was wrong, or came too late. Let the person try again with a key that \
          `castor factors show NAME` lists.",
+    WrongPasskey = "wrong_passkey":
+        "The passkey is unknown or was removed, its owner is gone, or the page was too old or used before. Let the person try again, \
+         or sign in with the password. `castor factors show NAME` lists their keys.",
+    PasswordWanted = "password_wanted":
+        "The key does not work without a password, or passkeys.allowed does not mean this person. Let them sign in with the \
+         password; on their account page they can let the key work alone.",
     WrongRecovery = "wrong_recovery_code":
         "The recovery code was wrong or used before. Each works once: let the person take the next one. If none is left, run \
          `castor factors pass NAME` for a day without the phone or key, or `castor factors reset NAME` if it is lost.",

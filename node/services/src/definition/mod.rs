@@ -41,7 +41,6 @@ use super::pattern::{Extent, Needles, Pattern, TooHard};
 use super::proxy::ProxyPolicy;
 use super::release::{AttributeRelease, Choice, Provider, Released, UsernameProvider};
 use super::saml::SamlTerms;
-use super::upstream;
 use castor_config::text::look_alike;
 use castor_config::types::SignInProtocol;
 use reader::{Fields, Unknown};
@@ -454,7 +453,7 @@ impl RegisteredService {
         let wants_new =
             self.factors.force && !self.factors.wanted(session.principal, false).is_empty();
         !wants_new
-            && self.takes_way(upstream::provider(session.principal))
+            && self.takes_way_of(session.principal)
             && self.access.sso_enabled()
             && self.participation.accepts(session)
     }

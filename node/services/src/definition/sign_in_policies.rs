@@ -16,6 +16,10 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Handlers {
     handlers
         .required
         .extend(fields.texts("requiredHandlers").unwrap_or_default());
+    if let Some(mut policy) = fields.object("passwordlessPolicy") {
+        handlers.wants_password = !policy.flag("enabled", true);
+        policy.abandon();
+    }
     properties(fields);
     fields.refuse_if_set(
         "environments",
@@ -42,7 +46,6 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Handlers {
     );
     for key in [
         "acceptableUsagePolicy",
-        "passwordlessPolicy",
         "surrogatePolicy",
         "webflowInterruptPolicy",
     ] {
@@ -199,6 +202,7 @@ fn authentication(fields: &mut Fields<'_, '_>) -> Handlers {
     };
     let mut names = |key| policy.texts(key).unwrap_or_default();
     let handlers = Handlers {
+        wants_password: false,
         required: names("requiredAuthenticationHandlers"),
         excluded: names("excludedAuthenticationHandlers"),
     };

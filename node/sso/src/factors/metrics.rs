@@ -8,6 +8,7 @@ use castor_services::factors::Factor;
 
 /// What people show in place of a factor, beside the names of the factors.
 pub(super) const RECOVERY: &str = "recovery";
+pub(super) const PASSKEY: &str = "passkey";
 pub(super) const PASS: &str = "pass";
 pub(super) const DAY_PASS: &str = "day_pass";
 
@@ -142,7 +143,10 @@ impl Counters {
             counters.duo.with_label_values(&[outcome.as_str()]);
         }
         let factors = Factor::OWN.map(|factor| factor.names().shown);
-        for what in factors.into_iter().chain([RECOVERY, PASS, DAY_PASS]) {
+        for what in factors
+            .into_iter()
+            .chain([RECOVERY, PASS, DAY_PASS, PASSKEY])
+        {
             for outcome in OUTCOMES {
                 counters.checks.with_label_values(&[what, outcome]);
             }

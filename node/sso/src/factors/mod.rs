@@ -10,6 +10,7 @@
 //! | [`code_entry`] | judges what people type, and counts guesses |
 //! | [`record`], [`mod@store`] | what is stored, and how it changes |
 //! | [`mod@owners`] | whose factors a record has, when names change hands |
+//! | [`passkeys`] | keys that work without a password |
 //! | [`mod@guesses`] | the count of wrong codes |
 //! | [`operators`] | what operators do: look, reset, import |
 //! | [`day_pass`] | the pass for a day |
@@ -24,6 +25,7 @@ mod mails;
 pub mod metrics;
 pub mod operators;
 mod owners;
+mod passkeys;
 pub mod record;
 mod recovery;
 mod store;
@@ -60,6 +62,7 @@ pub struct Factors {
     counters: Counters,
     mail: Option<Mail>,
     renumbered: Renumbered,
+    handles: passkeys::Handles,
     /// Turns of those whose owners are being noted.
     binding: Arc<Semaphore>,
     duo_checks: Arc<HealthChecks>,
@@ -127,6 +130,7 @@ impl Factors {
             counters: Counters::register(metrics)?,
             mail: None,
             renumbered: Renumbered::default(),
+            handles: passkeys::Handles::default(),
             binding: Arc::new(Semaphore::new(BINDING_MAX)),
             duo_checks: Arc::default(),
         })

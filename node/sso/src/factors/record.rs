@@ -95,6 +95,9 @@ pub enum NotAdded {
     /// The key calls the person by another name than the keys that were added in the meantime.
     #[error("another security key was added first")]
     Late,
+    /// A passkey needs to know whose it is.
+    #[error("the source of the account does not tell its id, or tells another one")]
+    Owner,
 }
 
 /// A pass of the help desk, with which somebody without factors can set one up.

@@ -25,6 +25,8 @@ const LANGUAGES: &str = "preferredLanguage";
 pub enum What {
     /// There is another one.
     Added(Factor),
+    /// A key works without the password.
+    Passkey,
     /// One was removed.
     Removed(Factor),
     /// The help desk has removed all, and has given a pass for the next one.
@@ -54,6 +56,7 @@ impl What {
             Self::Removed(factor) => return format!("{}_removed", factor.names().thing),
             Self::Reset | Self::Pass => "reset",
             Self::DayPass => "day_pass",
+            Self::Passkey => "passkey",
             Self::Codes => "codes",
             Self::Recovered { .. } => "recovered",
             Self::Guessed => "guessed",
@@ -269,6 +272,7 @@ mod tests {
         let (config, messages) = (config(&[]), Messages::load(None).unwrap());
         let changes = Factor::OWN.map(|factor| [What::Added(factor), What::Removed(factor)]);
         let others = [
+            What::Passkey,
             What::Reset,
             What::Pass,
             What::DayPass,

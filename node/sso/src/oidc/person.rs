@@ -5,6 +5,7 @@ use castor_proto::ticket::Principal;
 
 use crate::sign_in::request::RequestContext;
 use castor_services::contexts::{Context, MULTI_FACTOR, PASSWORD_PROTECTED};
+use castor_services::factors::is_by_passkey;
 use castor_services::oidc::names;
 use castor_services::upstream;
 
@@ -36,6 +37,8 @@ pub(super) fn acr_or_usual(wanted: &[String], principal: &Principal) -> &'static
 pub(super) fn amr(principal: &Principal) -> &'static [&'static str] {
     // Nobody here knows what another provider has asked for.
     match (upstream::provider(principal), has_factor(principal)) {
+        (None, true) if is_by_passkey(principal) => &["pop", "mfa"],
+        (None, false) if is_by_passkey(principal) => &["pop"],
         (None, true) => &["pwd", "mfa"],
         (None, false) => &["pwd"],
         (Some(_), true) => &["mfa"],

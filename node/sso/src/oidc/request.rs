@@ -23,7 +23,7 @@ use crate::consents::Disclosure;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::{Granted, LoginRefusal, NoTicket, Onward, Protocol, Target};
 use castor_services::RegisteredService;
-use castor_services::contexts::Context;
+use castor_services::contexts::{Context, without_passkeys};
 use castor_services::factors::Factor;
 use castor_services::upstream;
 use castor_web::flow::FlowState;
@@ -97,7 +97,7 @@ impl Pending {
         let wanted = wanted.iter().filter_map(|class| Context::find(class));
         let wanted: Vec<_> = wanted.collect();
         if !wanted.first().is_some_and(|context| context.wants_factor()) {
-            return Arc::clone(registered);
+            return without_passkeys(registered, &wanted).unwrap_or_else(|| Arc::clone(registered));
         }
         let mut changed = RegisteredService::clone(registered);
         let counts = |factor: &Factor| wanted.iter().any(|one| one.factors.contains(factor));

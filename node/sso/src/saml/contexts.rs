@@ -11,7 +11,9 @@ use castor_saml::message::{Comparison, RequestedContext};
 use super::application::Application;
 use super::request::Request;
 use castor_services::RegisteredService;
-use castor_services::contexts::{CONTEXTS, Context, MULTI_FACTOR, PASSWORD_PROTECTED};
+use castor_services::contexts::{
+    CONTEXTS, Context, MULTI_FACTOR, PASSWORD_PROTECTED, without_passkeys,
+};
 use castor_services::factors::Factor;
 
 impl Application {
@@ -93,7 +95,8 @@ impl Request {
         let accepted: Vec<_> = accepted.filter_map(|class| Context::find(class)).collect();
         let wants_factor = |context: &&Context| context.wants_factor();
         if !accepted.first().is_some_and(wants_factor) {
-            return Arc::clone(registered);
+            return without_passkeys(registered, &accepted)
+                .unwrap_or_else(|| Arc::clone(registered));
         }
         let mut changed = RegisteredService::clone(registered);
         if accepted.iter().all(wants_factor) {
@@ -123,6 +126,7 @@ mod tests {
         use Comparison::{Better, Exact, Maximum, Minimum};
         let two = [MULTI_FACTOR, MICROSOFT, TOKEN];
         let one = [PASSWORD_PROTECTED, SINGLE];
+        let keys = ["https://refeds.org/profile/mfa/phr", "phr"];
         for (comparison, classes, expected) in [
             (
                 Exact,
@@ -131,15 +135,19 @@ mod tests {
             ),
             (Exact, &[CARD], vec![]),
             (Minimum, &[CARD], vec![]),
-            (Minimum, &[TOKEN], vec![TOKEN, MULTI_FACTOR, MICROSOFT]),
+            (
+                Minimum,
+                &[TOKEN],
+                [&[TOKEN, MULTI_FACTOR, MICROSOFT][..], &keys].concat(),
+            ),
             (
                 Minimum,
                 &[SINGLE],
-                [&[SINGLE, PASSWORD_PROTECTED][..], &two].concat(),
+                [&[SINGLE, PASSWORD_PROTECTED][..], &two, &keys].concat(),
             ),
-            (Better, &[PASSWORD], [&one[..], &two].concat()),
-            (Better, &[SINGLE], two.to_vec()),
-            (Better, &[MULTI_FACTOR], vec![]),
+            (Better, &[PASSWORD], [&one[..], &two, &keys].concat()),
+            (Better, &[SINGLE], [&two[..], &keys].concat()),
+            (Better, &[MULTI_FACTOR], keys.to_vec()),
             (Maximum, &[PASSWORD], vec![PASSWORD, ANY]),
             (
                 Maximum,

@@ -222,7 +222,7 @@ impl RequestContext<'_> {
     }
 }
 
-fn reason_of(rejection: Rejection) -> Reason {
+pub(super) fn reason_of(rejection: Rejection) -> Reason {
     match rejection {
         Rejection::WrongPassword => Reason::WrongPassword,
         Rejection::UnknownUser => Reason::UnknownUser,

@@ -161,7 +161,7 @@ impl RequestContext<'_> {
             || program.is_some_and(|program| rules.exempt_protocols.contains(program))
     }
 
-    fn is_within(&self, networks: &[Cidr]) -> bool {
+    pub(super) fn is_within(&self, networks: &[Cidr]) -> bool {
         let address = self.client.client.address;
         address.is_some_and(|address| networks.iter().any(|one| one.contains(address)))
     }

@@ -172,6 +172,7 @@ impl Sso {
             consents::KNOWN_AS,
             consents::TELLS,
             login::upstream::KNOWN_AS,
+            login::passkey::KNOWN_AS,
         ];
         let known: Vec<&str> = of_factors.chain(own).collect();
         self.tickets.reads(&known);

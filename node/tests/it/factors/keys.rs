@@ -2,7 +2,7 @@
 
 #[expect(dead_code, reason = "the tests of the crate for keys need more of it")]
 #[path = "../../../factors/tests/webauthn/key.rs"]
-mod key;
+pub(super) mod key;
 
 use std::iter;
 

@@ -11,6 +11,7 @@ mod import;
 mod keys;
 mod mail;
 mod owners;
+mod passkeys;
 mod records;
 mod refused;
 mod resets;

@@ -26,18 +26,18 @@ const APP: &str = "/cas/login?service=https%3A%2F%2Fportal.example.edu%2F";
 
 /// A directory in which people can get other names. Everybody has the same password.
 #[derive(Default)]
-struct Directory {
-    /// Pairs of a name and an id, which may begin with another source; an empty id is not told.
+pub(super) struct Directory {
+    /// Pairs of a name and an id, which may begin with another source; an empty id is not told, and `disabled` is none.
     entries: Mutex<Vec<(&'static str, &'static str)>>,
     is_silent: Mutex<bool>,
 }
 
 impl Directory {
-    fn set(&self, entries: &[(&'static str, &'static str)]) {
+    pub(super) fn set(&self, entries: &[(&'static str, &'static str)]) {
         *self.entries.lock().unwrap() = entries.to_vec();
     }
 
-    fn silence(&self, is_silent: bool) {
+    pub(super) fn silence(&self, is_silent: bool) {
         *self.is_silent.lock().unwrap() = is_silent;
     }
 
@@ -62,13 +62,21 @@ impl Directory {
         };
         let identity = match id {
             "" => Identity::Untold,
+            "disabled" => return Verdict::Rejected(Rejection::Disabled),
             id => match id.split_once(':') {
                 Some((source, id)) => Identity::new(source, id),
                 None => Identity::new("campus", id),
             },
         };
         let notice = None;
-        Verdict::Accepted(person, AccountDetails { identity, notice })
+        Verdict::Accepted(
+            person,
+            AccountDetails {
+                identity,
+                notice,
+                must_change: false,
+            },
+        )
     }
 }
 

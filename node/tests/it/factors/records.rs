@@ -23,6 +23,8 @@ async fn give_key(node: &Node) -> Credential {
         aaguid: String::new(),
     };
     let key = SecurityKey {
+        alone: false,
+        used: None,
         name: "Blue key".to_owned(),
         since: 0,
         credential: credential.clone(),

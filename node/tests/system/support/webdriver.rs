@@ -141,6 +141,28 @@ impl Browser {
         self.command("/webauthn/authenticator", &key);
     }
 
+    /// Builds in a fingerprint reader, which knows the finger whenever it is asked. Returns its place.
+    pub(crate) fn build_in_reader(&self) -> String {
+        let reader = json!({"protocol": "ctap2", "transport": "internal", "hasResidentKey": true,
+            "hasUserVerification": true, "isUserVerified": true});
+        let id = self.command("/webauthn/authenticator", &reader);
+        format!("/webauthn/authenticator/{}", id.as_str().expect("its id"))
+    }
+
+    /// Says whether the reader knows the finger from now on.
+    pub(crate) fn set_finger(&self, reader: &str, is_known: bool) {
+        self.command(
+            &format!("{reader}/uv"),
+            &json!({"isUserVerified": is_known}),
+        );
+    }
+
+    /// How many passkeys the reader has.
+    pub(crate) fn passkeys_in(&self, reader: &str) -> usize {
+        let all = self.read(&format!("{reader}/credentials"));
+        all.as_array().map_or(0, Vec::len)
+    }
+
     /// Plugs in one that has this passkey already.
     pub(crate) fn plug_in_passkey(&self, credential: &Value) {
         let key = json!({"protocol": "ctap2", "transport": "usb", "isUserConsenting": true, "hasResidentKey": true});

@@ -208,6 +208,8 @@ pub enum FactorNotice {
         /// So many are left.
         left: usize,
     },
+    /// They could sign in with a passkey.
+    Passkey,
     /// They need one, and cannot set it up where they are.
     NotHere,
     /// The application wants another kind than they have.
@@ -235,7 +237,7 @@ impl FactorNotice {
     /// The status of the page.
     pub fn status(self) -> StatusCode {
         match self {
-            Self::Soon { .. } | Self::Recovered { .. } => StatusCode::OK,
+            Self::Soon { .. } | Self::Recovered { .. } | Self::Passkey => StatusCode::OK,
             Self::NotHere | Self::OtherKind | Self::OtherPerson | Self::NoDuo => {
                 StatusCode::FORBIDDEN
             }
@@ -249,6 +251,7 @@ impl FactorNoticePage {
             FactorNotice::Soon { days: 0, .. } => ("soon", "soon_day", 0),
             FactorNotice::Soon { days, .. } => ("soon", "soon_days", days),
             FactorNotice::Recovered { left } => ("recovered", "recovered_text", left as u64),
+            FactorNotice::Passkey => ("passkey", "passkey_text", 0),
             FactorNotice::NotHere => ("not_here", "not_here_text", 0),
             FactorNotice::OtherKind => ("other_kind", "other_kind_text", 0),
             FactorNotice::OtherPerson => ("other_person", "other_person_text", 0),
@@ -259,6 +262,7 @@ impl FactorNoticePage {
             FactorNotice::Soon { can_set_up, .. } => (can_set_up, !can_set_up),
             _ => (false, false),
         };
+        let is_offer = matches!(self.notice, FactorNotice::Passkey);
         let has_factor = matches!(
             self.notice,
             FactorNotice::Recovered { .. } | FactorNotice::OtherKind
@@ -268,8 +272,9 @@ impl FactorNoticePage {
             action => self.action.as_str(),
             title => text(title),
             text => messages::counted(texts, &format!("factor_{says}"), number),
-            hint => not_here.then(|| text("not_here_text")),
-            account_url => has_factor.then_some(account_url),
+            is_offer,
+            hint => not_here.then(|| text("not_here_text")).or_else(|| is_offer.then(|| text("passkey_hint"))),
+            account_url => (has_factor || is_offer).then_some(account_url),
             help => self.help.as_deref(),
             setup_fields => can_set_up.then(|| form("setup")),
             flow_fields => (self.notice.status() == StatusCode::OK).then(|| form("proceed")),

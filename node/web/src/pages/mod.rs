@@ -8,6 +8,7 @@ mod consent;
 mod device;
 mod duo;
 mod factor;
+mod passkey;
 mod password;
 mod rehearsal;
 mod signed_out;
@@ -30,6 +31,7 @@ pub use duo::{DuoFailure, DuoPage, DuoRetry};
 pub use factor::{
     FactorFailure, FactorField, FactorNotice, FactorNoticePage, FactorPage, NewCodes, Part,
 };
+pub use passkey::{PasskeyFailure, PasskeyPart};
 pub use password::{ExpiringPage, NewPasswordPage, NotTaken, PasswordEnd};
 pub(super) use rehearsal::rehearse;
 pub use signed_out::{SignedOutPage, ToldByBrowser};
@@ -61,6 +63,8 @@ pub enum Failure {
     Factor,
     /// The browser has not sent back a cookie that it got a moment ago.
     Cookies,
+    /// A passkey has signed nobody in.
+    Passkey(PasskeyFailure),
 }
 
 /// The problem with an account, for a person who has proved that it is theirs.
@@ -109,6 +113,7 @@ impl Failure {
             Self::Changed => "failed_changed",
             Self::Factor => "failed_factor",
             Self::Cookies => "failed_cookies",
+            Self::Passkey(failure) => failure.key(),
         }
     }
 
@@ -123,9 +128,11 @@ impl Failure {
     /// The status of the page.
     pub fn status(self) -> StatusCode {
         match self {
-            Self::Credentials | Self::Account(_) | Self::Changed | Self::Factor => {
-                StatusCode::UNAUTHORIZED
-            }
+            Self::Credentials
+            | Self::Account(_)
+            | Self::Changed
+            | Self::Factor
+            | Self::Passkey(_) => StatusCode::UNAUTHORIZED,
             // The same as for everybody else without a session.
             Self::Cookies => StatusCode::OK,
             Self::Origin => StatusCode::FORBIDDEN,
@@ -183,6 +190,8 @@ pub struct LoginPage {
     pub ways: Vec<WayIn>,
     /// Whether there are only these.
     pub without_password: bool,
+    /// What asks for a passkey.
+    pub passkey: Option<PasskeyPart>,
 }
 
 /// Asks before going on to an application.
@@ -380,6 +389,7 @@ impl Look {
                 submit => asset("submit.js"),
                 logout => asset("logout.js"),
                 webauthn => asset("webauthn.js"),
+                passkey => asset("passkey.js"),
                 logo => self.logo.as_str(),
             },
         };
@@ -421,6 +431,7 @@ fn login_context(
         ways => upstream::ways(&login.ways, texts),
         ways_first => login.failure.is_none() && login.ways.first().is_some_and(|way| way.is_last),
         without_password => login.without_password,
+        passkey => login.passkey.as_ref().map(PasskeyPart::context),
         action => login.action.as_str(),
         service => Value::from(Serde(login.service.as_ref())),
         continue_text => emphasised(texts, "login_continue", name),

@@ -28,6 +28,8 @@ pub enum PasswordEnd {
     Days(u64),
     /// It has expired, and is accepted this many more times.
     Times(u64),
+    /// It has expired, and something else stood for it.
+    Over,
 }
 
 /// Asks for a new password.
@@ -97,6 +99,7 @@ impl PasswordEnd {
             Self::Days(days) => ("expiring_days", days),
             // With 0 left, this sign-in was the last one.
             Self::Times(0) => ("expiring_last", 0),
+            Self::Over => ("expiring_over", 0),
             Self::Times(times) => ("expiring_times", times),
         };
         messages::text(texts, key).replace("{number}", &number.to_string())

@@ -131,6 +131,7 @@ pub(super) fn plain_pages() -> Vec<Page> {
     pages.extend(super::DuoPage::samples().map(|page| Page::Duo(Box::new(page))));
     pages.extend(device::samples().map(|page| Page::Device(Box::new(page))));
     pages.extend(super::upstream::samples());
+    pages.extend([false, true].map(super::passkey::sample));
     let samples = application_error::samples();
     pages.extend(samples.map(|page| Page::ApplicationError(Box::new(page))));
     pages.extend(ErrorKind::ALL.map(|kind| Page::Error {
@@ -246,6 +247,7 @@ pub(super) fn full_login() -> LoginPage {
     LoginPage {
         ways: Vec::new(),
         without_password: false,
+        passkey: None,
         execution: "AAAA_-sample".into(),
         action: "login?service=x".into(),
         service: Some(full_service()),

@@ -223,7 +223,10 @@ fn read(path: &Path) -> Vec<u8> {
 }
 
 /// Sections that the last release does not know, each with the key without which it does nothing.
-const SWITCHED: [(&str, &str); 1] = [("factors.duo.", "factors.duo.host")];
+const SWITCHED: [(&str, &str); 2] = [
+    ("factors.duo.", "factors.duo.host"),
+    ("passkeys.", "passkeys.allowed"),
+];
 
 /// What is compared of settings.
 fn comparable(settings: Vec<Resolved>) -> Named {
@@ -268,7 +271,7 @@ fn is_empty(value: Option<&toml::Value>) -> bool {
 
 /// Whether all nodes need the same value. Secrets are left out: nothing about them leaves the node.
 fn is_alike(setting: &Resolved) -> bool {
-    const ALIKE: [&str; 13] = [
+    const ALIKE: [&str; 14] = [
         "authn.",
         "cluster.view_size",
         "factors.",
@@ -278,6 +281,7 @@ fn is_alike(setting: &Resolved) -> bool {
         "http.rest",
         "logout.",
         "mail.",
+        "passkeys.",
         "saml.",
         "tickets.",
         "validation.",

@@ -133,6 +133,8 @@ pub struct Seed {
     pub challenge: String,
     /// What new keys call the person, in hexadecimal.
     pub handle: String,
+    /// Whether a new key is to work without a password.
+    pub is_passkey: bool,
 }
 
 /// What somebody has typed, or got from a device.
@@ -180,6 +182,7 @@ impl Seed {
             secret: Secret::new(&rng.bytes()).base32().to_string().into(),
             challenge: hexadecimal(&rng.bytes::<32>()),
             handle,
+            is_passkey: false,
         }
     }
 }

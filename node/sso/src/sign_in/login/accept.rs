@@ -10,6 +10,7 @@ use http::StatusCode;
 use super::LoginRequest;
 use super::factor::Proof;
 use super::let_in::{Authenticated, PageBefore, Wishes};
+use super::passkey::Signed;
 use super::password::NewPasswordForm;
 use crate::sign_in::credentials::Judged;
 use crate::sign_in::request::{HttpRequest, RequestContext, set_retry_after};
@@ -36,6 +37,7 @@ struct Submitted {
     event: Event,
     wanted: NewPasswordForm,
     proof: Proof,
+    passkey: Option<Signed>,
     /// Why the form has to be shown again; `None` if it is good.
     failure: Option<Failure>,
 }
@@ -111,6 +113,7 @@ impl RequestContext<'_> {
                     again: fields.confirmed_password.to_owned().into(),
                 },
                 proof: fields.proof,
+                passkey: fields.passkey,
                 failure: match self.origin_of(form.one("execution").ok().flatten()) {
                     Origin::Foreign => Some(Failure::Origin),
                     Origin::Own if fields.event.is_none() => Some(Failure::Form),
@@ -203,6 +206,7 @@ impl RequestContext<'_> {
             event,
             wanted,
             proof,
+            passkey,
             failure,
         } = submitted;
         match event {
@@ -239,8 +243,13 @@ impl RequestContext<'_> {
                 return changed.await;
             }
         }
-        self.accept_password(&asked, (&username, &password), wishes)
-            .await
+        match passkey {
+            Some(signed) => Box::pin(self.accept_passkey(&asked, &signed, wishes)).await,
+            None => {
+                self.accept_password(&asked, (&username, &password), wishes)
+                    .await
+            }
+        }
     }
 
     async fn accept_password(
@@ -292,7 +301,7 @@ impl RequestContext<'_> {
 }
 
 /// What the page says about the state of an account.
-fn state_of(rejection: Rejection) -> AccountState {
+pub(super) fn state_of(rejection: Rejection) -> AccountState {
     match rejection {
         Rejection::PasswordExpired => AccountState::PasswordExpired,
         Rejection::MustChange => AccountState::MustChange,
@@ -318,6 +327,7 @@ struct Fields<'a> {
     new_password: &'a str,
     confirmed_password: &'a str,
     proof: Proof,
+    passkey: Option<Signed>,
     /// `None` if the value is unknown.
     event: Option<Event>,
 }
@@ -330,7 +340,7 @@ fn fields(form: &Form) -> Result<Fields<'_>, FormError> {
     };
     // Some clients send `lt`, and some leave out `_eventId`. Fields that are sent must be well-formed.
     form.one("lt")?;
-    form.one("execution")?;
+    let execution = form.one("execution")?.unwrap_or_default();
     let (mut factor, mut text) = (None, "");
     for one in Factor::ALL {
         match form.one(one.names().field)? {
@@ -358,6 +368,10 @@ fn fields(form: &Form) -> Result<Fields<'_>, FormError> {
             field: FactorField::parse(form.one(FactorField::NAME)?.unwrap_or_default()),
             remember: ticked("rememberBrowser")?,
         },
+        passkey: form.one("passkey")?.map(|text| Signed {
+            text: text.to_owned(),
+            execution: execution.to_owned(),
+        }),
         event: match form.one("_eventId")? {
             None | Some("submit") => Some(Event::Submit),
             Some("proceed") => Some(Event::Proceed),
@@ -384,6 +398,7 @@ impl Submitted {
             event: Event::Submit,
             wanted: NewPasswordForm::default(),
             proof: Proof::default(),
+            passkey: None,
             failure: Some(Failure::Form),
         }
     }

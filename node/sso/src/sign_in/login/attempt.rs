@@ -109,6 +109,7 @@ impl Half {
             secret: secret.unwrap_or_default().into(),
             challenge: self.challenge.clone(),
             handle: self.handle.clone(),
+            is_passkey: false,
         }
     }
 

@@ -80,6 +80,9 @@ impl RequestContext<'_> {
             ..
         } = known;
         let who = principal.id.clone();
+        let is_offered =
+            told.is_none() && earlier.is_none() && self.offers_passkey(asked, &principal);
+        let told = told.or(is_offered.then_some(PageBefore::Factor(FactorNotice::Passkey)));
         let earlier = earlier.or_else(|| self.proved_earlier(&principal));
         let has_shown_own = is_shown(&principal) && !upstream::has_proved_factor(&principal);
         if let Some(factors) = self.sso.factors.as_ref().filter(|_| has_shown_own) {
@@ -282,6 +285,10 @@ impl RequestContext<'_> {
         let cookie = self.proof(&page.execution, None);
         let mut response = self.page(notice.status(), &Page::FactorNotice(Box::new(page)), &needs);
         set_cookie(&mut response, cookie);
+        set_cookie(
+            &mut response,
+            Self::note_offer().filter(|_| matches!(notice, FactorNotice::Passkey)),
+        );
         response
     }
 
@@ -295,6 +302,7 @@ impl RequestContext<'_> {
 
 fn end_of(notice: Notice) -> PasswordEnd {
     match notice {
+        Notice::ExpiresIn(0) => PasswordEnd::Over,
         Notice::ExpiresIn(seconds) => PasswordEnd::Days(seconds.div_ceil(24 * 60 * 60).max(1)),
         Notice::LastTimes(times) => PasswordEnd::Times(times),
     }

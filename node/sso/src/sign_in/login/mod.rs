@@ -12,6 +12,7 @@ mod known_browser;
 mod let_in;
 mod new_login;
 mod owner;
+pub(super) mod passkey;
 mod password;
 pub mod upstream;
 pub(crate) mod warn;
@@ -51,6 +52,8 @@ pub(crate) struct LoginRequest {
     /// Whether the browser got the cookie of a session a moment ago.
     was_signed_in: bool,
     choose: Choose,
+    /// The person of a session who is asked to sign in again.
+    person: Option<String>,
 }
 
 impl LoginRequest {
@@ -221,7 +224,7 @@ impl RequestContext<'_> {
     ) -> Response {
         let is_unclear = self.is_unclear(asked.target.as_ref(), session).await;
         let mut response = match &asked.target {
-            _ if asked.flow.renew => self.without_session(asked).await,
+            _ if asked.flow.renew => self.sign_in_again(asked, session).await,
             None => {
                 let username = session.tgt.principal.id.clone();
                 let page = Page::SignedIn { username };
@@ -231,7 +234,7 @@ impl RequestContext<'_> {
                 if !self.is_enough(session, &target.registered)
                     && !self.is_new_login(session, target) =>
             {
-                self.without_session(asked).await
+                self.sign_in_again(asked, session).await
             }
             Some(target)
                 if is_unclear
@@ -295,6 +298,15 @@ impl RequestContext<'_> {
         registered.takes_session(&facts)
     }
 
+    /// Asks somebody whose session is not enough.
+    async fn sign_in_again(&self, asked: &LoginRequest, session: &Session) -> Response {
+        let again = LoginRequest {
+            person: Some(session.tgt.principal.id.clone()),
+            ..asked.clone()
+        };
+        self.without_session(&again).await
+    }
+
     async fn without_session(&self, asked: &LoginRequest) -> Response {
         match &asked.target {
             Some(target) if asked.gateway => target.onward.send_back(self, NoTicket::Page),
@@ -330,6 +342,7 @@ impl RequestContext<'_> {
         let page = LoginPage {
             without_password: !is_typing && !self.offers_password(asked, ways.len()),
             ways,
+            passkey: self.passkey_part(asked, &execution, failure),
             execution,
             action: self.action(&asked.flow),
             service,
@@ -345,6 +358,7 @@ impl RequestContext<'_> {
         let needs = Needs {
             leads_to: asked.leads_to(),
             picture,
+            script: page.passkey.is_some(),
             fetched: page
                 .ways
                 .iter()

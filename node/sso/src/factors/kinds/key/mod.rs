@@ -20,8 +20,8 @@ use castor_services::factors::Factor;
 
 pub use party::{relying_party, work_here};
 
-/// What keys are used for here: beside a password, so any key will do.
-const PURPOSE: Purpose = Purpose::SecondFactor;
+/// Ends the packed seed of a passkey.
+const ALONE: &str = "!";
 /// After so many signatures the count of a key is stored, so that not every sign-in is written to all disks.
 const SIGNATURES: u32 = 10;
 
@@ -38,6 +38,12 @@ pub struct SecurityKey {
     pub since: u64,
     /// What verifies its signatures.
     pub credential: Credential,
+    /// Whether it signs in without a password. A release that does not know this forgets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub alone: bool,
+    /// When it last did so, to a day, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<u64>,
 }
 
 /// A security key that another server knew.
@@ -67,6 +73,8 @@ impl KnownKey {
             name: tidy(&self.name, "Key"),
             since: self.since.unwrap_or_else(|| factors.tickets.date_now()),
             credential: self.credential.clone(),
+            alone: false,
+            used: None,
         };
         let added = record.add_key(key, &self.handle);
         added.map(drop).map_err(|error| error.to_string())
@@ -100,9 +108,7 @@ impl Kind for Keys {
     }
 
     fn name_of<'r>(&self, record: &'r mut Record, id: &str) -> Option<&'r mut String> {
-        let mut keys = record.keys.iter_mut();
-        let key = keys.find(|key| key.credential.id == id)?;
-        Some(&mut key.name)
+        Some(&mut record.key_mut(id)?.name)
     }
 
     fn remove(&self, record: &mut Record, id: &str) -> Option<String> {
@@ -119,14 +125,22 @@ impl Kind for Keys {
     }
 
     fn pack(&self, seed: &Seed) -> Vec<u8> {
-        [&bytes(&seed.challenge), seed.handle.as_bytes()].concat()
+        let end = if seed.is_passkey { ALONE } else { "" };
+        [
+            &bytes(&seed.challenge),
+            seed.handle.as_bytes(),
+            end.as_bytes(),
+        ]
+        .concat()
     }
 
     fn unpack(&self, packed: &[u8]) -> Option<Seed> {
         let (challenge, handle) = packed.split_first_chunk::<32>()?;
+        let handle = std::str::from_utf8(handle).ok()?;
         Some(Seed {
+            is_passkey: handle.ends_with(ALONE),
             challenge: hexadecimal(challenge),
-            handle: std::str::from_utf8(handle).ok()?.to_owned(),
+            handle: handle.trim_end_matches(ALONE).to_owned(),
             ..Seed::default()
         })
     }
@@ -134,7 +148,8 @@ impl Kind for Keys {
     fn question(&self, page: &Asking<'_>) -> Option<Value> {
         let party = relying_party(page.config)?;
         let credentials = page.record.credentials();
-        let options = party.request_options(&credentials, PURPOSE, &challenge(page.seed)?);
+        let options =
+            party.request_options(&credentials, Purpose::SecondFactor, &challenge(page.seed)?);
         (!credentials.is_empty()).then(|| context! { options, call => "get" })
     }
 
@@ -145,8 +160,8 @@ impl Kind for Keys {
             name: page.person,
             credentials: &page.record.credentials(),
         };
-        let options = party.creation_options(&person, PURPOSE, &challenge(page.seed)?);
-        Some(context! { options, call => "create" })
+        let options = party.creation_options(&person, purpose(page.seed), &challenge(page.seed)?);
+        Some(context! { options, call => "create", is_passkey => page.seed.is_passkey })
     }
 
     fn judge<'a>(
@@ -184,14 +199,24 @@ impl Kind for Keys {
         answer: Answer<'a>,
     ) -> Later<'a, Result<Add, Shown>> {
         let (person, handle) = (page.person, page.seed.handle.as_str());
+        let purpose = purpose(page.seed);
         let party = relying_party(page.config).zip(challenge(page.seed));
         Box::pin(async move {
             let (party, challenge) = party.ok_or(Shown::Wrong)?;
-            let credential = factors.new_key(person, &party, answer.text, &challenge);
+            let credential = factors.new_key(person, (&party, purpose), answer.text, &challenge);
             let key = SecurityKey {
-                name: tidy(answer.name, "Key"),
+                name: tidy(
+                    answer.name,
+                    if purpose == Purpose::Passkey {
+                        "Passkey"
+                    } else {
+                        "Key"
+                    },
+                ),
                 since: factors.tickets.date_now(),
                 credential: credential.await.ok_or(Shown::Wrong)?,
+                alone: purpose == Purpose::Passkey,
+                used: None,
             };
             let handle = handle.to_owned();
             let add = move |record: &mut Record| record.add_key(key.clone(), &handle);
@@ -200,19 +225,43 @@ impl Kind for Keys {
     }
 }
 
+fn purpose(seed: &Seed) -> Purpose {
+    match seed.is_passkey {
+        true => Purpose::Passkey,
+        false => Purpose::SecondFactor,
+    }
+}
+
+/// What the account page tells password managers; `None` if the person never had a key. `is_complete` says that the record has
+/// all their keys for certain.
+pub fn signals(config: &Config, record: &Record, is_complete: bool) -> Option<String> {
+    let person = Person {
+        handle: &bytes(&record.handle),
+        name: &record.person,
+        credentials: &record.credentials(),
+    };
+    let party = relying_party(config).filter(|_| !record.handle.is_empty())?;
+    Some(party.signals(&person, is_complete))
+}
+
 fn challenge(seed: &Seed) -> Option<Challenge> {
     Challenge::try_from(bytes(&seed.challenge)).ok()
 }
 
 /// Bytes from hexadecimal digits.
-fn bytes(digits: &str) -> Vec<u8> {
+pub(in crate::factors) fn bytes(digits: &str) -> Vec<u8> {
     let pairs = digits.as_bytes().chunks_exact(2);
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     pairs.filter_map(byte).collect()
 }
 
 impl Record {
-    fn credentials(&self) -> Vec<Credential> {
+    /// The key with this id.
+    pub fn key_mut(&mut self, id: &str) -> Option<&mut SecurityKey> {
+        self.keys.iter_mut().find(|key| key.credential.id == id)
+    }
+
+    pub(in crate::factors) fn credentials(&self) -> Vec<Credential> {
         self.keys.iter().map(|key| key.credential.clone()).collect()
     }
 
@@ -248,7 +297,7 @@ impl Record {
             credentials: &self.credentials(),
         };
         Assertion::read(answer)
-            .and_then(|answer| party.verify(&answer, &person, PURPOSE, challenge))
+            .and_then(|answer| party.verify(&answer, &person, Purpose::SecondFactor, challenge))
             .inspect_err(|error| tracing::debug!(%error, "a security key was refused"))
             .ok()
     }
@@ -259,11 +308,11 @@ impl Factors {
     async fn new_key(
         &self,
         person: &str,
-        party: &RelyingParty,
+        (party, purpose): (&RelyingParty, Purpose),
         answer: &str,
         challenge: &Challenge,
     ) -> Option<Credential> {
-        let credential = party.register(answer, PURPOSE, challenge);
+        let credential = party.register(answer, purpose, challenge);
         let credential = credential
             .inspect_err(|error| tracing::debug!(%error, "a new security key was refused"))
             .ok()?;
@@ -277,6 +326,10 @@ impl Factors {
     /// Notes that a person has shown this key. A copy of it is found by its count, which stays behind.
     pub async fn note_key(&self, record: &Record, shown: &Credential) {
         self.forget_wrong(record).await;
+        self.note_count(record, shown).await;
+    }
+
+    pub(in crate::factors) async fn note_count(&self, record: &Record, shown: &Credential) {
         let note = |record: &mut Record| {
             let mut keys = record.keys.iter_mut().map(|key| &mut key.credential);
             let known = keys.find(|known| known.id == shown.id);

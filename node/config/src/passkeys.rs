@@ -1,0 +1,57 @@
+//! `[passkeys]`: signing in without a password.
+
+use castor_proto::ticket::Principal;
+
+use super::Config;
+use super::console::Operator;
+use super::schema::{Reader, section};
+use super::types::Cidr;
+
+section! {
+    /// [Passkeys](../operating/passkeys.md): face, fingerprint or PIN instead of a password.
+    pub struct Passkeys("passkeys") {
+        /// Who may sign in with a passkey: `*` for everybody, user names, or `attribute=value` for everybody whose
+        /// attribute has this value. Empty: nobody, also with a passkey that they have already.
+        allowed: Vec<Operator> = "", Shared;
+        /// Whether those who have none are offered one after a sign-in, at most every 30 days in each browser.
+        offer: bool = "true", Shared;
+        /// Networks of computers that many people use. There nobody is offered a passkey, or can make one.
+        shared_networks: Vec<Cidr> = "", Shared;
+    }
+}
+
+impl Passkeys {
+    /// Whether anybody may use one.
+    pub fn is_on(&self) -> bool {
+        !self.allowed.is_empty()
+    }
+
+    /// Whether this person may.
+    pub fn allows(&self, person: &Principal) -> bool {
+        let is_everybody = |one: &Operator| matches!(one, Operator::Named(name) if name == "*");
+        let mut named = self.allowed.iter();
+        named.any(|one| is_everybody(one) || one.is(person))
+    }
+
+    /// Notes what passkeys need of other keys.
+    pub(super) fn check(&self, reader: &mut Reader<'_>, config: &Config) {
+        if !self.is_on() {
+            return;
+        }
+        let mut needs = |says: &str| reader.note_key("passkeys.allowed", says);
+        if config.http.public_url.is_none() {
+            needs("needs http.public_url, because a passkey works only at one host");
+        }
+        if config.voters().is_empty() {
+            needs("needs factors.voters: they decide whether an answer was used before");
+        }
+        let mut directories = config.authn.ldap.0.iter();
+        if let Some(one) = directories.find(|one| one.bind_as.is_some() && one.bind_dn.is_none()) {
+            needs(&format!(
+                "the directory {} has no bind_dn, so it cannot say without a password whether somebody may still sign in; \
+                 give it one",
+                one.name
+            ));
+        }
+    }
+}

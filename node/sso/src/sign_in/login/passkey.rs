@@ -1,0 +1,393 @@
+//! Signs somebody in with a passkey, which counts as password and second factor.
+//!
+//! No node keeps anything for a page: its challenge follows from its sealed state and its date. An answer uses the challenge up in
+//! the whole cluster. Nothing asks the other nodes or a directory before the signature is verified.
+
+use axum::response::Response;
+use castor_factors::webauthn::{Assertion, Challenge, Proof, Purpose};
+use castor_proto::ticket::Principal;
+use http::HeaderValue;
+
+use super::LoginRequest;
+use super::let_in::{Authenticated, PageBefore, Wishes};
+use super::upstream::Choose;
+use crate::factors::kinds::key::relying_party;
+use crate::factors::{Factors, Record, Shown};
+use crate::sign_in::credentials::reason_of;
+use crate::sign_in::factor_policy::is_site;
+use crate::sign_in::request::{RequestContext, set_retry_after};
+use castor_authn::{Admission, Admitted, Rejection, Throttled};
+use castor_cluster::tickets::{UsedOnce, VALUE_LIFE_MAX_MS};
+use castor_ops::audit::{Action, Reason, Why};
+use castor_services::factors::{Factor, note, note_passkey, without_marks};
+use castor_services::upstream;
+use castor_web::cookies;
+use castor_web::pages::{Failure, PasskeyFailure, PasskeyPart};
+
+/// What nodes tell each other that know passkeys.
+pub(in crate::sign_in) const KNOWN_AS: &str = "passkeys";
+/// The cookie of a browser that was offered a passkey, which lasts until the next offer.
+const OFFERED: &str = "__Host-CASOFFERED";
+const OFFERED_COOKIE: HeaderValue = HeaderValue::from_static(
+    "__Host-CASOFFERED=true; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age=2592000",
+);
+
+/// The fields of a form that a passkey has answered.
+pub(super) struct Signed {
+    /// The date of the page, a dot, and what the browser got from the key.
+    pub(super) text: String,
+    pub(super) execution: String,
+}
+
+/// Why a passkey signs nobody in.
+struct Denial {
+    failure: Failure,
+    reason: Reason,
+    what: String,
+    /// Known only after a good signature.
+    who: Option<String>,
+}
+
+impl Denial {
+    fn new(failure: Failure, reason: Reason, what: impl ToString) -> Self {
+        Self {
+            failure,
+            reason,
+            what: format!("passkey: {}", what.to_string()),
+            who: None,
+        }
+    }
+
+    /// One text for a key that is unknown, removed, or of somebody who is gone.
+    fn unknown(what: &str) -> Self {
+        Self::new(
+            Failure::Passkey(PasskeyFailure::Unknown),
+            Reason::WrongPasskey,
+            what,
+        )
+    }
+
+    fn not_now(what: impl ToString) -> Self {
+        Self::new(
+            Failure::Passkey(PasskeyFailure::NotNow),
+            Reason::NotNow,
+            what,
+        )
+    }
+
+    fn wants_password(reason: Reason, what: &str) -> Self {
+        Self::new(Failure::Passkey(PasskeyFailure::Password), reason, what)
+    }
+}
+
+/// *Security*: the key signs the date, too. So one answer always makes the same claim, which lasts as long as the answer counts.
+fn challenge(execution: &str, date: u64) -> Challenge {
+    let mut hasher = blake3::Hasher::new_derive_key("castor 2026 challenge of a login page v1");
+    hasher
+        .update(&date.to_be_bytes())
+        .update(execution.as_bytes());
+    hasher.finalize().into()
+}
+
+impl RequestContext<'_> {
+    /// Whether anybody can use a passkey. An older node would forget which keys are some.
+    fn has_passkeys(&self) -> bool {
+        self.sso.config.load().passkeys.is_on()
+            && self.sso.factors.is_some()
+            && self.sso.tickets.is_read_by_all(KNOWN_AS)
+    }
+
+    /// Whether this person may sign in with a passkey. Somebody without an account here signs in at their provider.
+    pub fn allows_passkey(&self, person: &Principal) -> bool {
+        let has_account = upstream::noted(person).is_none_or(|noted| noted.has_account);
+        self.has_passkeys() && has_account && self.sso.config.load().passkeys.allows(person)
+    }
+
+    /// Whether the request comes from a computer that many people use.
+    pub fn is_on_shared_computer(&self) -> bool {
+        self.is_within(&self.sso.config.load().passkeys.shared_networks)
+    }
+
+    fn takes_passkey(&self, asked: &LoginRequest) -> bool {
+        let mut registered = asked.target.iter().map(|target| &target.registered);
+        self.has_passkeys()
+            && asked.takes_way(None)
+            && registered.all(|one| !one.handlers.wants_password)
+    }
+
+    /// What the login page needs to ask for a passkey.
+    pub(super) fn passkey_part(
+        &self,
+        asked: &LoginRequest,
+        execution: &str,
+        failure: Option<Failure>,
+    ) -> Option<PasskeyPart> {
+        if !self.takes_passkey(asked) || asked.choose == Choose::WithPassword {
+            return None;
+        }
+        // Somebody who signs in again is asked for their own keys. Another person uses the password.
+        let mut own = Vec::new();
+        if let Some((person, factors)) = asked.person.as_ref().zip(self.sso.factors.as_ref()) {
+            let keys = factors.of(person).ok()?.keys.into_iter();
+            own.extend(keys.filter(|key| key.alone).map(|key| key.credential));
+            own.first()?;
+        }
+        let (party, date) = (
+            relying_party(&self.sso.config.load())?,
+            self.sso.tickets.date_now(),
+        );
+        Some(PasskeyPart {
+            options: party.request_options(&own, Purpose::Passkey, &challenge(execution, date)),
+            date,
+            autofills: own.is_empty() && !matches!(failure, Some(Failure::Passkey(_))),
+        })
+    }
+
+    /// Accepts the form.
+    pub(super) async fn accept_passkey(
+        &self,
+        asked: &LoginRequest,
+        signed: &Signed,
+        wishes: Wishes,
+    ) -> Response {
+        let factors = self.sso.factors.as_ref();
+        let Some(factors) = factors.filter(|_| self.takes_passkey(asked)) else {
+            return self.form(asked, Some(Failure::Passkey(PasskeyFailure::Password)), "");
+        };
+        self.audit(Action::AuthenticationEventTriggered, None, "passkey");
+        let denial = match self.judge_passkey(factors, signed).await {
+            Ok(admitted) => {
+                factors.count_passkey(Shown::Right);
+                return self.with_passkey(asked, admitted, wishes).await;
+            }
+            Err(denial) => denial,
+        };
+        factors.count_passkey(match denial.failure {
+            Failure::Passkey(PasskeyFailure::NotNow) => Shown::NotNow,
+            Failure::Throttled { seconds } => Shown::Throttled(seconds),
+            _ => Shown::Wrong,
+        });
+        let why = Why::new(denial.reason, asked.address()).saying(&denial.what);
+        self.audit_refusal(
+            Action::AuthenticationFailed,
+            denial.who.as_deref(),
+            denial.what,
+            why,
+        );
+        if denial.failure == Failure::Expired
+            && let Some(meanwhile) = self
+                .signed_in_meanwhile(asked, denial.who.as_deref().unwrap_or_default())
+                .await
+        {
+            return meanwhile;
+        }
+        let mut response = self.form(asked, Some(denial.failure), "");
+        if let Failure::Throttled { seconds } = denial.failure {
+            set_retry_after(&mut response, seconds);
+        }
+        response
+    }
+
+    async fn judge_passkey(&self, factors: &Factors, signed: &Signed) -> Result<Admitted, Denial> {
+        let parts = signed.text.split_once('.');
+        let read = parts.and_then(|(date, text)| {
+            Some((date.parse::<u64>().ok()?, Assertion::read(text).ok()?))
+        });
+        let (date, answer) = read.ok_or_else(|| Denial::unknown("the answer cannot be read"))?;
+        let (tickets, until) = (&self.sso.tickets, date.saturating_add(VALUE_LIFE_MAX_MS));
+        if tickets.date_now() >= until {
+            return Err(Denial::new(
+                Failure::Expired,
+                Reason::WrongPasskey,
+                "the page is older than an hour",
+            ));
+        }
+        let challenge = challenge(&signed.execution, date);
+        let (record, proof) = self.verified(factors, &answer, &challenge).await?;
+        let person = record.person;
+        let judged = async {
+            let used = tickets.use_value_once(&challenge, (date, until), &self.client.request_id);
+            let (used, record) = tokio::join!(used, factors.of_most(&person));
+            match used {
+                UsedOnce::Won => {}
+                UsedOnce::Lost => {
+                    return Err(Denial::new(
+                        Failure::Expired,
+                        Reason::WrongPasskey,
+                        "the page was used before",
+                    ));
+                }
+                UsedOnce::Undecided => {
+                    return Err(Denial::not_now(
+                        "most of factors.voters do not answer, or have started after the page was made",
+                    ));
+                }
+            }
+            self.owner_of_passkey(factors, record.map_err(Denial::not_now)?, proof)
+                .await
+        };
+        judged.await.map_err(|denial| Denial {
+            who: Some(person.clone()),
+            ..denial
+        })
+    }
+
+    /// The record whose key has made this answer. Failures count for the address, and never for a name: nothing can be guessed.
+    async fn verified(
+        &self,
+        factors: &Factors,
+        answer: &Assertion,
+        challenge: &Challenge,
+    ) -> Result<(Record, Proof), Denial> {
+        let key = format!("passkey {}", blake3::hash(answer.id().as_bytes()));
+        let attempt = self.sso.throttle.admit(&key, self.client.client.address);
+        let attempt = attempt.map_err(|Throttled { seconds, .. }| {
+            Denial::new(
+                Failure::Throttled { seconds },
+                Reason::Throttled,
+                "too many failures from this address",
+            )
+        })?;
+        let record = match answer.user_handle() {
+            Some(handle) => factors.of_handle(handle).await,
+            // A key that the page has named need not say whose it is.
+            None => match self.session_of(&self.presented()).await.0 {
+                Some(session) => factors.of(&session.tgt.principal.id).map(Some),
+                None => Ok(None),
+            },
+        };
+        let known = record
+            .map_err(Denial::not_now)?
+            .zip(relying_party(&self.sso.config.load()));
+        let verified = known.and_then(|(record, party)| {
+            let proof = record.verify_passkey(&party, answer, challenge)?;
+            Some((record, proof))
+        });
+        match verified {
+            Some(verified) => Ok(verified),
+            None => {
+                attempt.failed().await;
+                Err(Denial::unknown(
+                    "nobody has this key, or its answer is wrong",
+                ))
+            }
+        }
+    }
+
+    /// The person who has registered this key, if they may sign in with it now.
+    async fn owner_of_passkey(
+        &self,
+        factors: &Factors,
+        record: Record,
+        proof: Proof,
+    ) -> Result<Admitted, Denial> {
+        let mut keys = record.keys.iter();
+        let key = keys.find(|key| key.credential.id == proof.credential.id);
+        if !key
+            .ok_or_else(|| Denial::unknown("the key was removed"))?
+            .alone
+        {
+            let failure = Failure::Passkey(PasskeyFailure::SecondFactor);
+            return Err(Denial::new(
+                failure,
+                Reason::PasswordWanted,
+                "the key is only a second factor",
+            ));
+        }
+        let mut admitted = match self
+            .sso
+            .authn
+            .admit_owner(&record.person, &record.owner)
+            .await
+        {
+            Admission::Yes(admitted) => *admitted,
+            Admission::No(Rejection::UnknownUser) => {
+                return Err(Denial::unknown("its owner is gone, or has another id"));
+            }
+            Admission::No(rejection) => {
+                let failure = Failure::Account(super::accept::state_of(rejection));
+                return Err(Denial::new(
+                    failure,
+                    reason_of(rejection),
+                    rejection.as_str(),
+                ));
+            }
+            Admission::NotNow => return Err(Denial::not_now("a directory does not answer")),
+        };
+        admitted.principal.attributes = without_marks(admitted.principal.attributes);
+        if !self.allows_passkey(&admitted.principal) {
+            return Err(Denial::wants_password(
+                Reason::PasswordWanted,
+                "passkeys.allowed does not mean this person",
+            ));
+        }
+        // The help desk may have just reset a stolen account.
+        if admitted.details.must_change {
+            return Err(Denial::wants_password(
+                Reason::MustChange,
+                "the password must be changed",
+            ));
+        }
+        if proof.may_be_copied {
+            let what = "its count of signatures has not grown";
+            self.audit(
+                Action::SecurityKeyCopied,
+                Some(&admitted.principal.id),
+                what,
+            );
+        }
+        // The record of somebody with a new name is about to move.
+        if admitted.principal.id == record.person {
+            factors.note_passkey(record, proof);
+        }
+        Ok(admitted)
+    }
+
+    async fn with_passkey(
+        &self,
+        asked: &LoginRequest,
+        admitted: Admitted,
+        wishes: Wishes,
+    ) -> Response {
+        let (mut principal, handler) = (admitted.principal, admitted.handler);
+        self.sso.throttle.learn(&principal.id);
+        let what = format!("{handler}: accepted, by passkey");
+        self.audit(Action::AuthenticationSuccess, Some(&principal.id), what);
+        note(&mut principal, Factor::Key.id(), false);
+        note_passkey(&mut principal);
+        let known = Authenticated {
+            told: admitted.details.notice.map(PageBefore::Password),
+            ..Authenticated::new(principal, handler, wishes)
+        };
+        self.signed_in(asked, known).await
+    }
+
+    /// Whether somebody who has just typed their password is offered a passkey.
+    pub(super) fn offers_passkey(&self, asked: &LoginRequest, person: &Principal) -> bool {
+        // A script could not answer.
+        let accepted = self.headers.get(http::header::ACCEPT);
+        let is_read = accepted.is_some_and(|kinds| kinds.as_bytes().starts_with(b"text/html"));
+        let can_make =
+            |record: Record| !record.has_passkey() && (record.is_guarded() || self.may_set_up());
+        is_read
+            && self.allows_passkey(person)
+            && self.sso.config.load().passkeys.offer
+            && upstream::provider(person).is_none()
+            && asked
+                .target
+                .as_ref()
+                .is_none_or(|target| !is_site(&target.registered))
+            && cookies::values(self.headers, OFFERED).next().is_none()
+            && !self.is_on_shared_computer()
+            && self
+                .sso
+                .factors
+                .as_ref()
+                .is_some_and(|all| all.of(&person.id).is_ok_and(can_make))
+    }
+
+    /// The cookie that goes with the offer.
+    pub(super) fn note_offer() -> Option<HeaderValue> {
+        Some(OFFERED_COOKIE)
+    }
+}
