@@ -49,6 +49,7 @@ pub(super) fn examine(picture: &Picture, now: i64) -> Option<Outcome> {
     }
     let mut findings = metadata(upstreams);
     findings.extend(summary.iter().flat_map(|one| certificates(one, now)));
+    findings.extend(summary.iter().filter_map(|one| failures(one, now)));
     findings.extend(directories(upstreams, &summary));
     findings.extend(definitions(&upstreams.definitions));
     findings.extend(lacks);
@@ -84,6 +85,18 @@ fn metadata(upstreams: &Upstreams) -> Vec<Finding> {
         finding("upstream-metadata", says, remedy)
     });
     findings.collect()
+}
+
+/// Anybody can cause an error. So it counts only while nobody has succeeded, and only for an hour.
+fn failures(state: &UpstreamState, now: i64) -> Option<Finding> {
+    let (when, why) = state.last_error.as_ref()?;
+    let is_recent = i64::try_from(when / 1_000).is_ok_and(|when| now < when + 3_600);
+    let name = &state.name;
+    let says = format!(
+        "Nobody has signed in at the provider {name} since the nodes have started. The last attempt: {why}."
+    );
+    let remedy = format!("Try it with `castor accounts test --upstream {name}`.");
+    (is_recent && state.last_success.is_none()).then(|| finding("upstream-fails", says, remedy))
 }
 
 fn certificates(state: &UpstreamState, now: i64) -> impl Iterator<Item = Finding> {
@@ -223,6 +236,21 @@ mod tests {
         };
         assert_eq!((sum.fetched, sum.last_success), (Some(2), Some(2)));
         assert_eq!(sum.last_error, Some((2, "at 2".to_owned())));
+    }
+
+    #[test]
+    fn a_failure_is_found_only_while_nobody_succeeds() {
+        let now = u64::try_from(NOW).unwrap() * 1_000;
+        let failed = |when, success| {
+            picture(|_, state| {
+                state.last_error = Some((when, "wrong secret".to_owned()));
+                state.last_success = success;
+            })
+        };
+        assert!(found(&failed(now, None), "upstream-fails").contains("wrong secret"));
+        for good in [failed(now, Some(1)), failed(now - 3_600_000, None)] {
+            assert_eq!(examine(&good, NOW), Some(Outcome::Good));
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use castor_config::words::count_of;
 pub(super) const PAGE: &str = "docs/operating/doctor.md";
 
 /// Every finding that there is. A code never changes its meaning, because people accept findings by it.
-pub(super) const CODES: [&str; 41] = [
+pub(super) const CODES: [&str; 42] = [
     "certificate-ends",
     "client-address",
     "clock-offset",
@@ -50,6 +50,7 @@ pub(super) const CODES: [&str; 41] = [
     "upgrade-open",
     "upstream-definition",
     "upstream-directory",
+    "upstream-fails",
     "upstream-metadata",
     "upstream-template",
     "users-differ",

@@ -98,6 +98,11 @@ pub(super) struct Import {
 /// When the loader refuses the result, which the tests rule out for all properties that they
 /// contain.
 pub(super) fn import(all: Vec<Property>) -> Result<Import, Failure> {
+    import_beside(all, false)
+}
+
+/// The same for a configuration that may have accounts of its own already.
+pub(super) fn import_beside(all: Vec<Property>, has_accounts: bool) -> Result<Import, Failure> {
     let (all, overridden) = properties::counting(all);
     let placeholders = Placeholders::of(&all);
     let ranked =
@@ -135,7 +140,7 @@ pub(super) fn import(all: Vec<Property>) -> Result<Import, Failure> {
         import.keys.insert(key, (value, from));
     }
     import.public_url(&all, &placeholders);
-    import.providers(&all, &placeholders);
+    import.providers(&all, &placeholders, has_accounts);
     import.idle_within_life();
     import.pause_within_window();
     import.changed_window(&all, &placeholders);
@@ -451,7 +456,7 @@ impl Import {
     }
 
     /// Providers and Duo need the public URL, to which they send people back.
-    fn providers(&mut self, all: &[Property], placeholders: &Placeholders<'_>) {
+    fn providers(&mut self, all: &[Property], placeholders: &Placeholders<'_>, has_accounts: bool) {
         let url = self.keys.get("http.public_url");
         let url = url.map(|(url, _)| url.clone());
         for (key, value) in duo::found(all, placeholders, url.as_ref(), &mut self.outcomes) {
@@ -459,7 +464,7 @@ impl Import {
             self.keys.insert(key, (value, from));
         }
         let url = url.as_ref().and_then(Value::as_str);
-        let found = upstream::found(all, placeholders, url, &mut self.outcomes);
+        let found = upstream::found(all, placeholders, url, has_accounts, &mut self.outcomes);
         if !found.tables.is_empty() {
             let from = "cas.authn.pac4j".to_owned();
             self.keys.insert(upstream::KEY, (found.tables.into(), from));

@@ -59,7 +59,10 @@ pub(super) fn run(args: &ImportArgs) -> Done {
     if let Some(out) = &args.out {
         files::must_be_new(&[out], args.force)?;
     }
-    let import = judge::import(found(&args.file)?)?;
+    let import = match &args.into {
+        Some(own) => judge::import_beside(found(&args.file)?, has_accounts(&read(own)?))?,
+        None => judge::import(found(&args.file)?)?,
+    };
     if !import.is_of_cas() {
         let shown = args.file.display();
         return Err(anyhow::anyhow!(
@@ -88,6 +91,13 @@ pub(super) fn run(args: &ImportArgs) -> Done {
         None => Ok(()),
         Some(says) => Err(anyhow::anyhow!("{says}: see the top of the table").into()),
     }
+}
+
+/// Whether a configuration has a users file or a directory.
+fn has_accounts(text: &str) -> bool {
+    let table = text.parse::<toml::Table>().unwrap_or_default();
+    let has = |source| table.get("authn").and_then(|all| all.get(source)).is_some();
+    has("file") || has("ldap")
 }
 
 /// Adds the keys that a configuration lacks. Its owner and its mode stay, because the service has to read it.

@@ -125,7 +125,7 @@ reasons! {
          whether the nodes reach it.",
     UpstreamInvalid = "provider_answer_invalid":
         "A message of the other provider does not count; the record says why. An administrator can try the provider with \
-         `castor accounts test --upstream NAME`.",
+         `castor accounts test --upstream PROVIDER`.",
     UpstreamRefused = "provider_refused":
         "The other provider has not signed the person in, or they have cancelled there. Its operators know why.",
     UpstreamLost = "provider_answer_lost":
@@ -133,7 +133,7 @@ reasons! {
          Castor at the address in http.public_url.",
     UpstreamRules = "provider_rules":
         "The rules in authn.upstream give this person no name; the record says which one. See what the provider sends with \
-         `castor accounts test --upstream NAME`.",
+         `castor accounts test --upstream PROVIDER`.",
     MalformedCredentials = "malformed_credentials":
         "The user name or the password is too long or has impossible characters. Let the person type both again.",
     Throttled = "throttled":

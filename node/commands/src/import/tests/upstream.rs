@@ -415,3 +415,14 @@ fn a_node_gets_each_provider_once_also_as_a_comment() {
         assert_eq!(import.added_to(&once).unwrap().0, once);
     }
 }
+
+#[test]
+fn the_accounts_of_the_configuration_make_the_operator_choose() {
+    use crate::import::{has_accounts, judge, properties};
+    for (own, is_open) in [("", false), ("[authn.file]\npath = \"users.toml\"", true)] {
+        let all = properties::parse(&format!("{SERVER}{}", generic("")));
+        let import = judge::import_beside(all, has_accounts(own)).unwrap();
+        let text = import.toml("cas.properties");
+        assert_eq!(text.contains("\naccount = \"none\""), !is_open, "{text}");
+    }
+}

@@ -80,6 +80,7 @@ pub(super) fn found(
     all: &[Property],
     placeholders: &Placeholders<'_>,
     public_url: Option<&str>,
+    has_accounts: bool,
     outcomes: &mut [Outcome],
 ) -> Providers {
     let mut groups: BTreeMap<(Kind, usize), Group> = BTreeMap::new();
@@ -94,6 +95,7 @@ pub(super) fn found(
     used.sort_by_key(|(.., group)| group.line());
     let kinds = used.iter().map(|(kind, ..)| *kind).collect();
     let mut naming = Naming::of(all, placeholders, kinds);
+    naming.has_accounts |= has_accounts;
     let mut found = Providers::default();
     for (kind, number, mut group) in used {
         if let Some(why) = kind.why_not() {

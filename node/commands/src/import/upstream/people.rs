@@ -41,7 +41,7 @@ pub(super) struct Naming {
     core: Group,
     /// The kind of each provider that Apereo CAS uses.
     kinds: Vec<Kind>,
-    has_accounts: bool,
+    pub(super) has_accounts: bool,
 }
 
 impl Naming {
