@@ -15,7 +15,7 @@ pub const VALUE_BYTES_MAX: usize = 16 * 1024;
 
 /// Settings that name addresses and people of their own cluster. In another one they are wrong: with a foreign public address
 /// nobody signs in, and a foreign list of people takes the second factor from those who need it.
-const OF_ONE_CLUSTER: [&str; 16] = [
+const OF_ONE_CLUSTER: [&str; 18] = [
     "authn.throttle.shared_addresses",
     "factors.demanded_from",
     "factors.demanded_of",
@@ -31,6 +31,8 @@ const OF_ONE_CLUSTER: [&str; 16] = [
     "outbound.no_proxy",
     "outbound.private_networks",
     "outbound.proxy",
+    "passkeys.allowed",
+    "passkeys.shared_networks",
     "saml.entity_id",
 ];
 

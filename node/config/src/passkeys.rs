@@ -46,6 +46,16 @@ impl Passkeys {
             needs("needs factors.voters: they decide whether an answer was used before");
         }
         let mut directories = config.authn.ldap.0.iter();
+        if let Some(one) =
+            directories.find(|one| one.person_id.as_deref().map(str::trim) == Some(""))
+        {
+            needs(&format!(
+                "the directory {} has an empty person_id, so a passkey would open the account of the next one with a name; \
+                 remove that line",
+                one.name
+            ));
+        }
+        let mut directories = config.authn.ldap.0.iter();
         if let Some(one) = directories.find(|one| one.bind_as.is_some() && one.bind_dn.is_none()) {
             needs(&format!(
                 "the directory {} has no bind_dn, so it cannot say without a password whether somebody may still sign in; \

@@ -6,7 +6,7 @@ use castor_proto::ticket::Principal;
 
 use super::RegisteredService;
 use super::factor_policy::{FactorPolicy, is_satisfied};
-use super::factors::{Factor, is_by_passkey, is_shown};
+use super::factors::{Factor, is_by_passkey};
 
 /// A password, and nothing in its place.
 const PASSWORD: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:Password";
@@ -90,9 +90,11 @@ impl Context {
         if self.wants_password() {
             return !is_by_passkey(principal);
         }
-        let policy = FactorPolicy::default();
-        !self.wants_factor()
-            || (is_shown(principal) && is_satisfied(principal, self.factors, &policy))
+        let policy = FactorPolicy {
+            no_remembered: true,
+            ..FactorPolicy::default()
+        };
+        is_satisfied(principal, self.factors, &policy)
     }
 }
 
@@ -101,7 +103,11 @@ pub fn without_passkeys(
     registered: &RegisteredService,
     accepted: &[&Context],
 ) -> Option<Arc<RegisteredService>> {
-    let is_only = !accepted.is_empty() && accepted.iter().all(|one| one.wants_password());
+    let takes_passkey = |one: &&Context| {
+        !one.wants_password() && (!one.wants_factor() || one.factors.contains(&Factor::Key))
+    };
+    let wants_password = accepted.iter().any(|one| one.wants_password());
+    let is_only = wants_password && !accepted.iter().any(takes_passkey);
     let mut changed = is_only.then(|| registered.clone())?;
     changed.handlers.wants_password = true;
     Some(Arc::new(changed))

@@ -241,7 +241,9 @@ pub fn is_satisfied(principal: &Principal, wanted: &[Factor], policy: &FactorPol
         _ => is_shown(factor.id()),
     };
     let is_good = wanted.iter().any(has) && !(policy.no_remembered && is_remembered(principal));
-    wanted.is_empty() || is_good
+    // A further factor takes the place of the key among the marks.
+    let has_passkey = wanted.contains(&Factor::Key) && super::factors::is_by_passkey(principal);
+    wanted.is_empty() || is_good || has_passkey
 }
 
 #[cfg(test)]

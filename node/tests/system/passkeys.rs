@@ -1,6 +1,10 @@
 //! Passkeys in a real browser and over three nodes.
 
-#[expect(dead_code, reason = "the tests of the crate for keys need more of it")]
+#[expect(
+    dead_code,
+    clippy::unwrap_used,
+    reason = "it belongs to the tests of the crate for keys"
+)]
 #[path = "../../factors/tests/webauthn/key.rs"]
 mod key;
 
@@ -15,8 +19,7 @@ use serde_json::{Value, json};
 use crate::pages::{arrives, fits, picture};
 use crate::support::answer::{Answer, unescaped};
 use crate::support::demo::Demo;
-use crate::support::person::login_url;
-use crate::support::visitor::CookieClient;
+use crate::support::person::{encode, login_url};
 use crate::support::wait;
 use crate::support::webdriver::{Browser, ENTER, Look, TAB};
 
@@ -52,6 +55,9 @@ fn a_passkey_is_made_and_used_by_keyboard_while_a_node_dies() {
         fits(&browser, &NARROW, name);
         picture(&browser, &format!("passkey-{name}"));
     };
+    // Nobody can remove their last factor while an application demands one.
+    let demanding = "services/Second_factor-5817420396617744.json";
+    std::fs::remove_file(demo.folder().join(demanding)).expect("a definition of the demo");
     let reader = browser.build_in_reader();
     browser.go(&login_url(front, APP));
     see("login", "face, fingerprint or PIN");
@@ -129,9 +135,28 @@ fn fields_of(page: &Answer, place: &str) -> Vec<(String, String)> {
 
 /// Makes a passkey for the person of the demo.
 fn make(demo: &Demo) -> Key {
-    let (mut jane, front) = (CookieClient::new(demo), &demo.cluster.front);
-    let page = jane.visit(&format!("{front}/account"));
-    let asked = jane.post(&format!("{front}/account/key"), &fields_of(&page, "/key"));
+    let (mut jane, front) = (demo.person(), &demo.cluster.front);
+    let origin = front.trim_end_matches("/cas");
+    jane.sign_in(&demo.cluster, front, APP);
+    let mut page = jane.get(&format!("{front}/account"));
+    while page.status.is_redirection() {
+        page = jane.get(&format!("{origin}{}", page.header("location")));
+    }
+    let mut send = |place: &str, fields: &[(String, String)]| {
+        let pairs = fields
+            .iter()
+            .map(|(name, value)| format!("{name}={}", encode(value)));
+        let headers = [
+            ("origin", origin),
+            ("content-type", "application/x-www-form-urlencoded"),
+        ];
+        jane.post_text(
+            &format!("{front}/account{place}"),
+            &headers,
+            &Vec::from_iter(pairs).join("&"),
+        )
+    };
+    let asked = send("/key", &fields_of(&page, "/key"));
     let text = unescaped(between(&asked, "data-options=\"", "\""));
     let options: Value = serde_json::from_str(&text).expect("JSON");
     let handle = URL_SAFE_NO_PAD.decode(options["user"]["id"].as_str().expect("a handle"));
@@ -139,13 +164,13 @@ fn make(demo: &Demo) -> Key {
         user_handle: handle.ok(),
         rp_id: options["rp"]["id"].as_str().expect("a host").to_owned(),
         flags: USER_PRESENT | USER_VERIFIED,
-        client_data: json!({"origin": front.trim_end_matches("/cas")}),
+        client_data: json!({"origin": origin}),
         ..Key::new(Signer::es256())
     };
     let mut fields = fields_of(&asked, "/key-confirm");
     fields.retain(|(name, _)| name != "answer");
     fields.push(("answer".to_owned(), key.create(&text)));
-    let made = jane.post(&format!("{front}/account/key-confirm"), &fields);
+    let made = send("/key-confirm", &fields);
     assert_eq!(made.status, 303, "{}", made.body);
     key
 }

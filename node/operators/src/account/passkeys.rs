@@ -60,7 +60,7 @@ pub(super) async fn set_alone(request: SignedInRequest) -> Response {
     };
     let (id, alone) = (request.given("factor"), request.given("alone") == "true");
     let context = request.context();
-    if alone && !request.has_passkeys() {
+    if alone && !request.can_make_passkey() {
         return request.refused("", "account_passkey_off", &[]);
     }
     // A second factor is worth nothing without the password, so only that can make more of it.

@@ -358,6 +358,7 @@ impl RegisteredService {
             self.standing = Standing::Aside;
         }
         if let Some(terms) = &self.saml {
+            self.handlers.wants_password |= saml::wants_password(terms);
             self.factors = saml::insist(fields, terms, std::mem::take(&mut self.factors));
             if let Some(pattern) = self.matcher.pattern() {
                 saml::warn_of_plain_text(fields, pattern);

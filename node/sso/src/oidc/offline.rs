@@ -11,7 +11,7 @@ use super::code::Code;
 use crate::consents::LASTING;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{Grant, Holder, Session};
-use castor_services::factors::{marks, without_marks};
+use castor_services::factors::{PASSKEY, marks, without_marks};
 use castor_services::oidc::Grant as GrantType;
 use castor_services::{attributes, upstream};
 
@@ -52,12 +52,13 @@ impl RequestContext<'_> {
                 let added = upstream::noted(person).unwrap_or_default().added;
                 let before =
                     std::mem::replace(&mut person.attributes, without_marks(now.attributes));
-                let is_of_provider =
-                    |name: &String| upstream::is_mark(name) || added.contains(name);
-                let of_provider = before.iter().filter(|(name, _)| is_of_provider(name));
+                let is_of_sign_in = |name: &String| {
+                    name == PASSKEY || upstream::is_mark(name) || added.contains(name)
+                };
+                let of_sign_in = before.iter().filter(|(name, _)| is_of_sign_in(name));
                 for (name, values) in marks(&before)
                     .chain(upstream::facts(&before))
-                    .chain(of_provider)
+                    .chain(of_sign_in)
                 {
                     if attributes::get(&person.attributes, name).is_none() {
                         person.attributes.push((name.clone(), values.clone()));

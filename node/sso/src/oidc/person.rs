@@ -37,8 +37,7 @@ pub(super) fn acr_or_usual(wanted: &[String], principal: &Principal) -> &'static
 pub(super) fn amr(principal: &Principal) -> &'static [&'static str] {
     // Nobody here knows what another provider has asked for.
     match (upstream::provider(principal), has_factor(principal)) {
-        (None, true) if is_by_passkey(principal) => &["pop", "mfa"],
-        (None, false) if is_by_passkey(principal) => &["pop"],
+        (None, _) if is_by_passkey(principal) => &["pop", "mfa"],
         (None, true) => &["pwd", "mfa"],
         (None, false) => &["pwd"],
         (Some(_), true) => &["mfa"],

@@ -2,7 +2,7 @@
 
 #[expect(dead_code, reason = "the tests of the crate for keys need more of it")]
 #[path = "../../../factors/tests/webauthn/key.rs"]
-pub(super) mod key;
+pub(crate) mod key;
 
 use std::iter;
 

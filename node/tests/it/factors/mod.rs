@@ -11,7 +11,7 @@ mod import;
 mod keys;
 mod mail;
 mod owners;
-mod passkeys;
+pub(crate) mod passkeys;
 mod records;
 mod refused;
 mod resets;

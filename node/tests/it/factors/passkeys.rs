@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use castor_proto::ticket::Principal;
+use castor_services::contexts::CONTEXTS;
+use castor_services::factors::{note, note_passkey};
 use castor_sso::factors::Record;
 use serde_json::{Value, json};
 
@@ -71,7 +74,7 @@ async fn register(node: &Node, person: (&str, &str), number: u8, passkey: &str) 
     (key, jane)
 }
 
-async fn make(node: &Node, person: (&str, &str), number: u8) -> Key {
+pub(crate) async fn make(node: &Node, person: (&str, &str), number: u8) -> Key {
     register(node, person, number, "true").await.0
 }
 
@@ -92,7 +95,7 @@ async fn post(jane: &mut Browser, node: &Node, at: (&str, &Answer), signed: &str
     answer_login(jane, node, at, &fields).await
 }
 
-async fn sign_in(jane: &mut Browser, node: &Node, login: &str, key: &Key) -> Answer {
+pub(crate) async fn sign_in(jane: &mut Browser, node: &Node, login: &str, key: &Key) -> Answer {
     let page = jane.get(&node.router, login).await;
     post(jane, node, (login, &page), &signed(&page, key)).await
 }
@@ -226,7 +229,7 @@ async fn an_answer_counts_once_for_its_own_page_and_from_this_site() {
     // Another date would make another claim.
     let (date, rest) = text.split_once('.').unwrap();
     let date: u64 = date.parse().unwrap();
-    for date in [date, date + 1, date - 3_600_000] {
+    for date in [date, date + 1, date - 3_600_000, date + 3_600_000] {
         let again = post(
             &mut browser(),
             node,
@@ -263,6 +266,33 @@ async fn a_key_follows_its_owner_and_not_the_name() {
         assert_eq!(at_bank(node, &key).await["user"], "smith");
     }
     assert!(record(node, "doe").keys.is_empty());
+}
+
+#[tokio::test]
+async fn a_reset_of_the_new_name_ends_the_passkey_under_the_old_one() {
+    let (cluster, directory) = cluster().await;
+    let node = &cluster.nodes[0];
+    directory.set(&[("doe", "1")]);
+    let key = make(node, ("doe", "any"), 1).await;
+    directory.set(&[("smith", "1")]);
+    reset(node, Who::Socket, "smith").await;
+    is_refused(node, &key, UNKNOWN).await;
+}
+
+#[test]
+fn applications_learn_what_is_true_of_a_passkey() {
+    let mut person = Principal {
+        id: "doe".to_owned(),
+        attributes: vec![],
+    };
+    note_passkey(&mut person);
+    // A further factor, or a browser that is remembered for one, takes nothing away.
+    for (factor, is_remembered) in [("mfa-webauthn", false), ("mfa-gauth", true)] {
+        note(&mut person, factor, is_remembered);
+        let untrue = CONTEXTS.iter().filter(|one| !one.is_true_of(&person));
+        let untrue = untrue.filter_map(|one| one.class.rsplit(':').next());
+        assert_eq!(Vec::from_iter(untrue), ["TimeSyncToken", "Password"]);
+    }
 }
 
 #[tokio::test]
@@ -322,6 +352,15 @@ async fn removal_reset_and_the_setting_end_a_passkey() {
     sign_in(&mut jane, node, LOGIN, &key).await;
     let first = jane.get(&node.router, ACCOUNT).await;
     let page = follow(&mut jane, &[&node.router], first).await;
+    // The bank needs one key.
+    let asked = send(&mut jane, node, (&page, "/key"), &[]).await;
+    let page = confirm(
+        &mut jane,
+        node,
+        &asked,
+        &new_key(3).create(&options(&asked)),
+    )
+    .await;
     let id = record(node, "casuser").keys[0].credential.id.clone();
     let page = send(&mut jane, node, (&page, "/remove"), &[("factor", &id)]).await;
     assert!(page.body.contains("Blue is removed"), "{}", page.body);
@@ -389,9 +428,8 @@ async fn an_application_can_want_the_password_or_a_new_sign_in() {
         .get(&node.router, &format!("{VAULT}&gateway=true"))
         .await;
     assert!(silent.status.is_redirection() && silent.ticket().is_none());
-    let answer = jane
-        .get(&node.router, &format!("{BANK}&authn_method=mfa-gauth"))
-        .await;
+    let stricter = "/cas/login?service=https%3A%2F%2Fportal.example.edu%2F&authn_method=mfa-gauth";
+    let answer = jane.get(&node.router, stricter).await;
     assert!(answer.ticket().is_none(), "a key is no app: {answer:?}");
 
     let renew = format!("{BANK}&renew=true");

@@ -8,6 +8,7 @@ use castor_proto::delta::DestroyReason;
 use castor_proto::ticket::{Principal, TicketKind};
 
 use super::application::{NOTES, Stage, carried, definitions, granted, refused, request, text};
+use crate::factors::{CASUSER, passkeys};
 use crate::util::{Browser, Options};
 
 const OFFLINE: [(&str, &str); 1] = [("scope", "openid email offline_access")];
@@ -170,4 +171,40 @@ async fn only_the_newest_ones_of_a_person_stay() {
     let live = live.filter(|key| !store.is_destroyed(key));
     // With that of the browser.
     assert_eq!(live.count(), 21);
+}
+
+#[tokio::test]
+async fn a_passkey_stays_a_passkey_in_renewed_tokens() {
+    let options = Options {
+        set: vec![
+            ("factors.key_host", "example.edu"),
+            ("passkeys.allowed", "*"),
+        ],
+        services: definitions(),
+        documents: true,
+        ..Options::default()
+    };
+    let stage = Stage::with(1, options).await;
+    let node = &stage.cluster.nodes[0];
+    let (key, mut browser) = (passkeys::make(node, CASUSER, 1).await, Browser::new());
+    let path = request(NOTES, &[OFFLINE[0], ("acr_values", "phr")]);
+    let answer = browser.get(&node.router, &path).await;
+    let answer = passkeys::sign_in(&mut browser, node, answer.header("location"), &key).await;
+    let first = granted(
+        &stage
+            .redeem(0, NOTES, &carried(&answer, NOTES)["code"], &[])
+            .await,
+    );
+    assert_eq!(stage.verified(0, &first).await["acr"], "phr");
+    let next = granted(
+        &stage
+            .renew(0, NOTES, text(&first, "refresh_token"), &[])
+            .await,
+    );
+    for tokens in [first, next] {
+        assert_eq!(
+            stage.verified(0, &tokens).await["amr"],
+            serde_json::json!(["pop", "mfa"])
+        );
+    }
 }

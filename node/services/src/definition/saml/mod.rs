@@ -101,6 +101,12 @@ fn context_class(fields: &mut Fields<'_, '_>) -> Option<String> {
     Some(class)
 }
 
+/// Whether the provider is told of a password, for which a passkey cannot stand.
+pub(super) fn wants_password(terms: &SamlTerms) -> bool {
+    let context = terms.context_class.as_deref().and_then(Context::find);
+    context.is_some_and(Context::wants_password)
+}
+
 /// Demands the second factor that the provider is told of.
 pub(super) fn insist(
     fields: &mut Fields<'_, '_>,

@@ -26,6 +26,8 @@ use castor_web::pages::{Failure, PasskeyFailure, PasskeyPart};
 
 /// What nodes tell each other that know passkeys.
 pub(in crate::sign_in) const KNOWN_AS: &str = "passkeys";
+/// How far the clock of the node that made a page may be ahead.
+const AHEAD_MS: u64 = 60_000;
 /// The cookie of a browser that was offered a passkey, which lasts until the next offer.
 const OFFERED: &str = "__Host-CASOFFERED";
 const OFFERED_COOKIE: HeaderValue = HeaderValue::from_static(
@@ -195,11 +197,13 @@ impl RequestContext<'_> {
         });
         let (date, answer) = read.ok_or_else(|| Denial::unknown("the answer cannot be read"))?;
         let (tickets, until) = (&self.sso.tickets, date.saturating_add(VALUE_LIFE_MAX_MS));
-        if tickets.date_now() >= until {
+        // The sender chooses the date. A later one would keep its claim in memory for longer.
+        let now = tickets.date_now();
+        if now >= until || date > now + AHEAD_MS {
             return Err(Denial::new(
                 Failure::Expired,
                 Reason::WrongPasskey,
-                "the page is older than an hour",
+                "the page is not of the last hour",
             ));
         }
         let challenge = challenge(&signed.execution, date);
@@ -283,34 +287,22 @@ impl RequestContext<'_> {
     ) -> Result<Admitted, Denial> {
         let mut keys = record.keys.iter();
         let key = keys.find(|key| key.credential.id == proof.credential.id);
-        if !key
-            .ok_or_else(|| Denial::unknown("the key was removed"))?
-            .alone
-        {
+        let key = key.ok_or_else(|| Denial::unknown("the key was removed"))?;
+        if !key.alone {
             let failure = Failure::Passkey(PasskeyFailure::SecondFactor);
-            return Err(Denial::new(
-                failure,
-                Reason::PasswordWanted,
-                "the key is only a second factor",
-            ));
+            let what = "the key is only a second factor";
+            return Err(Denial::new(failure, Reason::PasswordWanted, what));
         }
-        let mut admitted = match self
-            .sso
-            .authn
-            .admit_owner(&record.person, &record.owner)
-            .await
-        {
+        let admission = self.sso.authn.admit_owner(&record.person, &record.owner);
+        let mut admitted = match admission.await {
             Admission::Yes(admitted) => *admitted,
             Admission::No(Rejection::UnknownUser) => {
                 return Err(Denial::unknown("its owner is gone, or has another id"));
             }
             Admission::No(rejection) => {
                 let failure = Failure::Account(super::accept::state_of(rejection));
-                return Err(Denial::new(
-                    failure,
-                    reason_of(rejection),
-                    rejection.as_str(),
-                ));
+                let (reason, what) = (reason_of(rejection), rejection.as_str());
+                return Err(Denial::new(failure, reason, what));
             }
             Admission::NotNow => return Err(Denial::not_now("a directory does not answer")),
         };
@@ -328,19 +320,32 @@ impl RequestContext<'_> {
                 "the password must be changed",
             ));
         }
+        let is_renamed = admitted.principal.id != record.person;
+        if is_renamed {
+            Self::is_in_force(factors, &record, &admitted.principal.id).await?;
+        }
         if proof.may_be_copied {
             let what = "its count of signatures has not grown";
-            self.audit(
-                Action::SecurityKeyCopied,
-                Some(&admitted.principal.id),
-                what,
-            );
+            let who = Some(&*admitted.principal.id);
+            self.audit(Action::SecurityKeyCopied, who, what);
         }
         // The record of somebody with a new name is about to move.
-        if admitted.principal.id == record.person {
+        if !is_renamed {
             factors.note_passkey(record, proof);
         }
         Ok(admitted)
+    }
+
+    /// The help desk resets the name that somebody has now. That ends the record under their last name, too.
+    async fn is_in_force(factors: &Factors, old: &Record, name: &str) -> Result<(), Denial> {
+        let new = factors.of_most(name).await.map_err(Denial::not_now)?;
+        let is_own = new.owner.is_empty() || new.owner == old.owner;
+        match new.pass.is_some() || is_own && new.is_guarded() {
+            true => Err(Denial::unknown(
+                "its owner has other factors under a new name",
+            )),
+            false => Ok(()),
+        }
     }
 
     async fn with_passkey(
