@@ -174,12 +174,12 @@ bench-growth: ## what the same load costs clusters of 1, 3, 5 and 9 nodes on thi
 	$(TARGET)/release/castor-loadtest bench growth --castor $(TARGET)/release/castor --folder $(TARGET)/growth --json $(TARGET)/growth.json --html $(TARGET)/growth.html
 
 .PHONY: package
-package: ## archive, .deb, .rpm and container image of the release build, in target/package
+package: ## archive, .deb, .rpm and container image of a plain build, in target/package
 	$(RELEASE)
 	@.ci/build-packages $(TARGET)/release
 
 .PHONY: package-profiled
-package-profiled: ## the same, built by a profile of itself under load: faster, and takes three quarters of an hour
+package-profiled: ## the same for a release, built by a profile of itself under load: faster, and takes three quarters of an hour
 	@.ci/install-tools profiled
 	CASTOR_REVISION=$(REVISION) CARGO="$(CARGO)" .ci/portable .ci/profiled
 	@.ci/build-packages $(TARGET)/profiled/release

@@ -231,6 +231,16 @@ groups:
           summary: The Castor cluster has almost as many sessions as it may.
           description: "Tickets of the kind {{ $labels.kind }} in {{ $labels.job }} are at {{ $value | humanizePercentage }} of the limit."
           runbook_url: docs/operating/monitoring.md#castorsessionsnearlimit
+      # Six weeks, as `castor capacity` has it. Every node judges the whole cluster once an hour.
+      - alert: CastorCapacityRunsOut
+        expr: min by (job, figure) (castor_capacity_left_seconds) < 42 * 86400
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: The Castor cluster reaches a limit within weeks.
+          description: "At the present trend, {{ $labels.job }} reaches its limit for {{ $labels.figure }} in {{ $value | humanizeDuration }}."
+          runbook_url: docs/operating/monitoring.md#castorcapacityrunsout
       - alert: CastorOpenFilesNearLimit
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) castor_ready
         for: 5m

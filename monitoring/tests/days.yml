@@ -14,3 +14,14 @@ tests:
       - {eval_time: 167h, expr: &firing 'count by (alertname, severity) (ALERTS{alertstate="firing",alertname!="CastorTargetsAbsent"})', exp_samples: []}
       - {eval_time: 169h, expr: *firing, exp_samples: [{labels: '{alertname="CastorUpgradeOpen",severity="info"}', value: 1}]}
       - {eval_time: 175h, expr: *firing, exp_samples: []}
+  - name: sessions grow towards their limit, until somebody raises it
+    interval: 1h
+    input_series:
+      - {series: 'castor_capacity_left_seconds{job="castor",instance="a",figure="sessions"}', values: '3715200-3600x48 stale'}
+      # This node restarts meanwhile.
+      - {series: 'castor_capacity_left_seconds{job="castor",instance="b",figure="sessions"}', values: '3715200-3600x26 stale 3614400-3600x20 stale'}
+      - {series: 'castor_capacity_left_seconds{job="castor",instance="a",figure="memory"}', values: '9000000+0x60'}
+    promql_expr_test:
+      - {eval_time: 30h, expr: *firing, exp_samples: []}
+      - {eval_time: 32h, expr: *firing, exp_samples: [{labels: '{alertname="CastorCapacityRunsOut",severity="warning"}', value: 1}]}
+      - {eval_time: 50h, expr: *firing, exp_samples: []}

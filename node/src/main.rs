@@ -9,6 +9,9 @@ fn main() -> std::process::ExitCode {
     if let Some(revision) = option_env!("CASTOR_REVISION") {
         castor_ops::metrics::built_from(revision);
     }
+    if option_env!("CASTOR_BUILD") == Some("profiled") {
+        castor_ops::metrics::built_by_profile();
+    }
     castor_commands::main(Programs {
         serve: castor_node::serve::run,
         demo: castor_demo::main,

@@ -5,6 +5,7 @@
 
 pub mod accounts;
 pub mod backup;
+pub mod capacity;
 pub mod decisions;
 pub mod doctor;
 pub mod documents;

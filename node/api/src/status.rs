@@ -17,6 +17,9 @@ pub struct Status {
     pub version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
+    /// `profiled` or `plain`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wire: Option<u16>,
     pub state: String,
@@ -103,6 +106,9 @@ pub struct Member {
     /// Whether it is the asked node.
     #[serde(rename = "self", skip_serializing_if = "Option::is_none")]
     pub is_self: Option<bool>,
+    /// `profiled` or `plain`; absent if it has not told, as a dead node or an older release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]

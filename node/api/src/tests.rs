@@ -16,6 +16,8 @@ fn read_all(text: &str) {
     reads::<accounts::Unknown>(text);
     reads::<backup::Preview>(text);
     reads::<backup::Foreseen>(text);
+    reads::<capacity::Advice>(text);
+    reads::<capacity::History>(text);
     reads::<doctor::Picture>(text);
     reads::<documents::Documents>(text);
     reads::<documents::Versions>(text);

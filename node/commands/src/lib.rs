@@ -6,6 +6,7 @@
 mod accounts;
 mod audit;
 mod backup;
+mod capacity;
 mod client;
 mod config;
 mod confirm;
@@ -39,13 +40,15 @@ mod throttle;
 mod upgrade;
 
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
 use castor_config::Sources;
+use castor_ops::metrics::{VERSION, build};
 use clap::{Parser, Subcommand};
 
 /// A CAS single sign-on server that is its own high-availability cluster.
 #[derive(Debug, Parser)]
-#[command(name = "castor", version, max_term_width = 100)]
+#[command(name = "castor", version, long_version = long_version(), max_term_width = 100)]
 #[command(
     after_help = "Exit codes: 0 done, 1 failed, 2 wrong usage or configuration, \
                         3 cluster not healthy."
@@ -65,6 +68,7 @@ enum Command {
     Keys(keys::KeysArgs),
     Status(status::StatusArgs),
     Doctor(doctor::DoctorArgs),
+    Capacity(capacity::CapacityArgs),
     Members(members::MembersArgs),
     Upgrade(upgrade::UpgradeArgs),
     Drain(drain::DrainArgs),
@@ -121,6 +125,12 @@ pub struct Programs {
     pub demo: fn(demo::DemoArgs) -> Done,
 }
 
+/// What `--version` prints after the name. Scripts take the version as the second word of one line.
+fn long_version() -> &'static str {
+    static TEXT: LazyLock<String> = LazyLock::new(|| format!("{VERSION} ({} build)", build()));
+    &TEXT
+}
+
 /// Runs the command of this process.
 pub fn main(programs: Programs) -> ExitCode {
     // clap itself exits with 2 for wrong usage and 0 for help.
@@ -133,6 +143,7 @@ pub fn main(programs: Programs) -> ExitCode {
         Command::Keys(args) => keys::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Doctor(args) => doctor::run(&args),
+        Command::Capacity(args) => capacity::run(&args),
         Command::Members(args) => members::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Drain(args) => drain::drain(&args),

@@ -1,5 +1,7 @@
 //! `castor status`: shows the node and what it knows of its cluster.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
 use super::client::{Client, NodeArgs, read_answer};
@@ -56,6 +58,24 @@ fn filling(bootstrap: &Bootstrap) -> String {
     )
 }
 
+/// The build of the node, and the peers that have another one.
+fn builds(status: &Status) -> String {
+    let Some(own) = &status.build else {
+        return String::new();
+    };
+    let mut others: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for member in &status.members {
+        let build = member.build.as_deref().unwrap_or("unknown");
+        if build != own {
+            others.entry(build).or_default().push(&member.node);
+        }
+    }
+    let others = others
+        .iter()
+        .map(|(build, nodes)| format!("; {build} on {}", nodes.join(", ")));
+    harmless(&format!("build: {own}{}", others.collect::<String>())) + "\n"
+}
+
 /// How many tickets the node has, and their size.
 fn tickets(status: &Status) -> String {
     let tickets: Vec<String> = status
@@ -87,6 +107,7 @@ fn describe(status: &Status) -> String {
         cell(status.wire),
         cell(&status.incarnation),
     );
+    out.push_str(&builds(status));
     if let Some(Some(zone)) = &status.zone {
         out.push_str(&format!("zone: {zone}\n"));
     }
@@ -153,6 +174,18 @@ mod tests {
 
     fn shown(status: &Value) -> String {
         describe(&read_answer(status).unwrap())
+    }
+
+    #[test]
+    fn peers_with_another_build_are_named() {
+        let text = shown(&json!({"build": "profiled", "members": [
+            {"node": "cas2", "build": "plain"}, {"node": "cas3", "build": "profiled"}, {"node": "cas4"},
+        ]}));
+        assert!(
+            text.contains("\nbuild: profiled; plain on cas2; unknown on cas4\n"),
+            "{text}"
+        );
+        assert!(!shown(&json!({})).contains("build"));
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! themselves.
 
 pub mod audit;
+pub mod capacity;
 pub mod degraded;
 pub mod drain;
 pub mod health;

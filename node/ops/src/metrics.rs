@@ -24,6 +24,18 @@ pub fn revision() -> &'static str {
     REVISION.get().copied().unwrap_or("unknown")
 }
 
+static BUILD: OnceLock<&str> = OnceLock::new();
+
+/// Says that a profile of the program has optimised it. The program passes it in, as it does its revision.
+pub fn built_by_profile() {
+    let _ = BUILD.set("profiled");
+}
+
+/// `profiled` or `plain`. Both builds of a revision are the same release.
+pub fn build() -> &'static str {
+    BUILD.get().copied().unwrap_or("plain")
+}
+
 /// Version of the program.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -9,7 +9,7 @@ use castor_proto::version::WireVersion;
 use castor_replication::driver::{Handle, Readiness, state_of};
 use castor_replication::engine::{self, PeerStatus};
 
-use super::metrics::{VERSION, revision};
+use super::metrics::{VERSION, build, revision};
 
 /// The word for a readiness, in answers and lists.
 pub fn word(readiness: Readiness) -> &'static str {
@@ -53,6 +53,7 @@ fn describe(handle: &Handle, readiness: Readiness, status: &engine::Status) -> S
         incarnation: Some(status.me.incarnation.to_string()),
         version: Some(VERSION.to_owned()),
         revision: Some(revision().to_owned()),
+        build: Some(build().to_owned()),
         wire: Some(status.wire.number()),
         state: word(readiness).to_owned(),
         healthy: readiness == Readiness::Ready && are_ready,
@@ -86,6 +87,7 @@ fn member(handle: &Handle, peer: &PeerStatus) -> Member {
         zone: Some(peer.zone.as_ref().map(ToString::to_string)),
         state: state_of(peer.phase, peer.there).to_owned(),
         is_self: None,
+        build: None,
         // When a process was killed, its link still exists for some seconds.
         link: Some(peer.link && peer.there),
         wire: Some(peer.wire.map(WireVersion::number)),

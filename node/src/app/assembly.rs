@@ -44,7 +44,7 @@ impl Assembly {
     }
 
     /// Answers the other nodes, and starts the tasks that end the sessions of users who have left, tell the other nodes about
-    /// this one, take back the sessions that were kept over a stop, and put changed documents in force.
+    /// this one, take back the sessions that were kept over a stop, put changed documents in force, and keep its peaks.
     pub fn start_tasks(&self, checked: &Checked) -> Vec<JoinHandle<()>> {
         let Self {
             shared,
@@ -82,6 +82,15 @@ impl Assembly {
                 .follow(shared.outbound.clone(), now),
         );
         let others = [absent, leavers, doctor, kept, follows, upstreams];
-        documents.chain(others).collect()
+        let peaks = shared
+            .recorder
+            .clone()
+            .map(|recorder| tokio::spawn(recorder.follow()));
+        let advice = tokio::spawn(operators.clone().follow_capacity());
+        documents
+            .chain(others)
+            .chain(peaks)
+            .chain([advice])
+            .collect()
     }
 }

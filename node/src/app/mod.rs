@@ -28,6 +28,7 @@ use castor_cluster::snapshot::Snapshots;
 use castor_config::clock::{self, Clock, Rng};
 use castor_config::{Http, Listen, Live};
 use castor_ops::audit::Audit;
+use castor_ops::capacity::Recorder;
 use castor_ops::health::Health;
 use castor_ops::lifecycle::{self, Changes, Signals, Stop};
 use castor_ops::logging::Logging;
@@ -94,6 +95,7 @@ pub struct App {
     reloader: Arc<Reloader>,
     changes: Changes,
     snapshots: Snapshots,
+    recorder: Option<Recorder>,
     tasks: Vec<JoinHandle<()>>,
     http: Running,
     ops: Running,
@@ -172,6 +174,7 @@ impl App {
                 server::run(listener, routers.help_desk, options)
             }),
             snapshots: shared.snapshots,
+            recorder: shared.recorder,
             live: shared.live,
             handle: shared.handle,
             health: routers.health,
@@ -262,7 +265,13 @@ impl App {
                 factors.finish(LAST_GRACE).await;
             }
         };
-        tokio::join!(self.slo.finish(LAST_GRACE), mails);
+        let peaks = async {
+            if let Some(recorder) = &self.recorder {
+                // A slow disk costs the last peaks, and does not hold up the stop.
+                let _ = tokio::time::timeout(LAST_GRACE, recorder.save()).await;
+            }
+        };
+        tokio::join!(self.slo.finish(LAST_GRACE), mails, peaks);
         // Before the sessions are kept: operators must not end any that come back.
         self.admin.stop(Duration::from_secs(1)).await;
         if let Some(help_desk) = self.help_desk {

@@ -18,6 +18,7 @@ use castor_config::clock::{Clock, Rng};
 use castor_metadata::{Network, Providers};
 use castor_operators::admin::Doctor;
 use castor_ops::audit::Audit;
+use castor_ops::capacity::{self, Recorder};
 use castor_ops::logging::Logging;
 use castor_ops::metrics::Metrics;
 use castor_ops::outbound::{Outbound, OutboundMetrics};
@@ -67,6 +68,8 @@ pub struct Shared {
     pub slo: Slo,
     /// What `castor doctor` asks.
     pub doctor: Doctor,
+    /// The hourly peaks of this node; absent in the simulated network, which has no disk.
+    pub recorder: Option<Recorder>,
     /// What is missing from the users file and the folder of definitions.
     pub lists: Lists,
     /// The documents of the cluster; absent in the simulated network, which has no disk.
@@ -155,7 +158,11 @@ impl Shared {
             documents: documents.clone(),
         };
         let keys = Keeper::start(checked.keys.clone(), parts, registry);
+        let recorder = documents
+            .as_ref()
+            .map(|_| recorder(checked, &live, &audit, (&handle, &metrics)));
         Ok(Self {
+            recorder: recorder.transpose()?,
             keys: keys.map_err(AppError::metrics)?,
             snapshots: Snapshots::new(&live.load(), handle.clone(), rng.clone()),
             people: People::new(checked, registry),
@@ -182,6 +189,21 @@ impl Shared {
             mail_pauses: base.mail_pauses,
         })
     }
+}
+
+fn recorder(
+    checked: &Checked,
+    live: &Live,
+    audit: &Audit,
+    (handle, metrics): (&Handle, &Metrics),
+) -> Result<Recorder, AppError> {
+    let parts = capacity::Parts {
+        handle: handle.clone(),
+        live: live.clone(),
+        audit: audit.clone(),
+        passwords: checked.users.hash_time().clone(),
+    };
+    Recorder::open(parts, metrics.registry()).map_err(AppError::metrics)
 }
 
 fn doctor(

@@ -10,6 +10,7 @@
 )]
 
 mod actuator;
+mod capacity;
 mod federation;
 mod help_desk;
 mod lists;

@@ -57,6 +57,7 @@ fn an_operator_finds_somebody_and_signs_them_out() {
             "/throttled?all=true",
             &refusals,
             "/events",
+            "/capacity",
             "/settings/notice",
         ] {
             operator.go(&format!("{}{page}", cluster.console));

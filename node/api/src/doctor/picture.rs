@@ -16,6 +16,9 @@ pub struct About {
     pub version: String,
     #[serde(rename = "r")]
     pub revision: String,
+    /// `profiled` or `plain`, which is no difference between releases.
+    #[serde(rename = "p", default)]
+    pub build: Option<String>,
     /// Digests of the files in `services.folder`.
     #[serde(rename = "d")]
     pub definitions: String,

@@ -296,6 +296,13 @@ impl FileAuthenticator {
     }
 }
 
+impl FileAuthenticator {
+    /// Seconds of processor time that its password hashes have taken.
+    pub fn hash_time(&self) -> &prometheus::Counter {
+        self.pool.spent()
+    }
+}
+
 impl Authenticator for FileAuthenticator {
     fn name(&self) -> &'static str {
         "file"

@@ -11,6 +11,7 @@ mod access;
 mod accounts;
 mod api;
 mod backup;
+mod capacity;
 mod claims;
 mod config;
 mod consents;
@@ -53,6 +54,7 @@ use castor_cluster::questions::Questions;
 use castor_cluster::snapshot::Snapshots;
 use castor_config::Live;
 use castor_ops::audit::Audit;
+use castor_ops::capacity::Recorder;
 use castor_ops::health::Health;
 use castor_ops::outbound::Outbound;
 use castor_services::Registry;
@@ -110,6 +112,7 @@ pub struct Admin {
     /// The same with all their attributes, which say who is an operator.
     chain: Option<Chain>,
     questions: Option<Questions>,
+    recorder: Option<Recorder>,
     saml: Option<SamlReport>,
     saml_trial: Option<RunSamlTrial>,
     federation: Option<federation::Federation>,
@@ -202,6 +205,7 @@ impl Admin {
             people: Vec::new().into(),
             chain: None,
             questions: None,
+            recorder: None,
             saml: None,
             saml_trial: None,
             federation: None,
@@ -331,6 +335,7 @@ impl Admin {
                 "/admin/v1/backup/preview",
                 post(backup::preview).layer(DefaultBodyLimit::max(backup::BYTES_MAX)),
             )
+            .route("/admin/v1/capacity", get(capacity::show))
             .route("/admin/v1/doctor", get(doctor::picture))
             .route("/admin/v1/drain", post(api::drain))
             .route("/admin/v1/resume", post(api::resume))

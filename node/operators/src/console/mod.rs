@@ -11,6 +11,7 @@
 mod role;
 
 mod applications;
+mod capacity;
 mod events;
 mod factors;
 mod overview;
@@ -54,7 +55,7 @@ const TEXTS: Texts = [
 ];
 
 /// The pages in the order of the navigation.
-const PAGES: [&Page; 8] = [
+const PAGES: [&Page; 9] = [
     &overview::PAGE,
     &applications::PAGE,
     &sessions::PAGE,
@@ -62,6 +63,7 @@ const PAGES: [&Page; 8] = [
     &factors::PAGE,
     &refusals::PAGE,
     &events::PAGE,
+    &capacity::PAGE,
     &settings::PAGE,
 ];
 

@@ -473,6 +473,14 @@ impl Audit {
         }
     }
 
+    /// How often this has happened since the start.
+    pub fn count(&self, action: Action) -> u64 {
+        self.0
+            .events
+            .get(action as usize)
+            .map_or(0, IntCounter::get)
+    }
+
     /// A copy of the newest events of this node since its start, newest first.
     pub fn recent(&self) -> Vec<Arc<RecentEvent>> {
         self.0.recent.newest_first()

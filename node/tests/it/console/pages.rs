@@ -61,6 +61,7 @@ async fn every_page_is_there_in_both_languages_and_names_stay_text() {
                 "&lt;script&gt;",
             ),
             ("/events", ""),
+            ("/capacity", "MiB"),
             ("/settings", ""),
             (&*format!("/settings?search={query}"), "&lt;script&gt;"),
             ("/settings/web.title", ""),

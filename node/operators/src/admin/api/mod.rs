@@ -13,7 +13,7 @@ use http::StatusCode;
 use serde::Deserialize;
 
 use super::access::Actor;
-use super::{Admin, Hindrance};
+use super::{Admin, Doctor, Hindrance};
 use castor_api::ErrorAnswer;
 use castor_api::lifecycle::{State as Now, Stopping, Upgrade};
 use castor_api::members::{Members, Removed};
@@ -63,9 +63,16 @@ impl From<Hindrance> for Box<Response> {
 }
 
 pub(super) async fn status(State(admin): State<Admin>) -> Json<Status> {
+    let mut status = admin.status().await;
+    for (node, about) in admin.doctor.iter().flat_map(Doctor::abouts) {
+        let mut members = status.members.iter_mut();
+        if let Some(member) = members.find(|member| member.node == node.as_str()) {
+            member.build = about.build;
+        }
+    }
     Json(Status {
         differences: Some(admin.notices()),
-        ..admin.status().await
+        ..status
     })
 }
 

@@ -36,7 +36,7 @@ use castor_config::types::SignInProtocol;
 use castor_config::words::count_of;
 use castor_config::{Config, Live};
 use castor_ops::degraded::Degraded;
-use castor_ops::metrics::{VERSION, revision};
+use castor_ops::metrics::{VERSION, build, revision};
 use castor_ops::server::Peer;
 use castor_services::address::overshadowing;
 use castor_services::file::ServiceFolder;
@@ -185,15 +185,20 @@ impl Doctor {
         }
     }
 
-    /// What the nodes tell about themselves that an operator should know, a line for each. Reads no file.
-    pub(super) fn notices(&self) -> Vec<String> {
+    /// What each node tells about itself.
+    pub(super) fn abouts(&self) -> BTreeMap<NodeName, About> {
         let notes = self.handle.notes().into_iter();
-        let abouts: BTreeMap<NodeName, About> = notes
+        notes
             .filter_map(|(node, notes)| {
                 let (_, text) = of_part(&notes, PART).next()?;
                 Some((node, serde_json::from_str(text).ok()?))
             })
-            .collect();
+            .collect()
+    }
+
+    /// What the nodes tell about themselves that an operator should know, a line for each. Reads no file.
+    pub(super) fn notices(&self) -> Vec<String> {
+        let abouts = self.abouts();
         let here = self.handle.node();
         let mut lines = Vec::new();
         for (node, about) in &abouts {
@@ -254,6 +259,7 @@ impl Doctor {
         let mut about = About {
             version: VERSION.to_owned(),
             revision: revision().chars().take(20).collect(),
+            build: Some(build().to_owned()),
             expires: first_end(&config.cluster.certificate),
             small_buffer: self.handle.advice().is_some(),
             files: limit,
@@ -567,6 +573,7 @@ mod tests {
         let mut about = About {
             version: "100.100.100".to_owned(),
             revision: "0123456789ab-dirty".to_owned(),
+            build: Some("profiled".to_owned()),
             expires: Some(i64::from(u32::MAX)),
             small_buffer: false,
             files: Some(u64::from(u32::MAX)),

@@ -1,0 +1,77 @@
+//! Where a figure is heading, from the peaks of whole weeks, so that weekends do not count as a decline.
+//!
+//! The line is that of Theil and Sen, the median of the slopes between all pairs of weeks: one odd week does not move it.
+
+use std::collections::BTreeMap;
+
+use super::load::Load;
+
+pub(super) const WEEK_HOURS: u32 = 7 * 24;
+/// With fewer hours, a week may lack its busiest day.
+const WEEK_HOURS_MIN: usize = 6 * 24;
+/// Weeks that a trend needs.
+pub(super) const WEEKS_MIN: usize = 4;
+/// The part of all pairs of weeks in which the later one must be higher; less is noise.
+const RISING_MIN: f64 = 0.75;
+/// No trend is followed for more days than this.
+const HORIZON_DAYS: f64 = 365.0;
+
+/// The peak of each week that was measured, with the day of its middle: today is 0, the past is below. The latest comes first.
+pub(super) fn weeks(hours: &BTreeMap<u32, Load>) -> Vec<(f64, Load)> {
+    let mut weeks: BTreeMap<u32, Vec<&Load>> = BTreeMap::new();
+    for (age, load) in hours {
+        weeks.entry(age / WEEK_HOURS).or_default().push(load);
+    }
+    weeks.retain(|_, hours| hours.len() >= WEEK_HOURS_MIN);
+    let peak = |(week, hours)| (-7.0 * (f64::from(week) + 0.5), Load::peak(hours));
+    weeks.into_iter().map(peak).collect()
+}
+
+/// A share that rises.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Trend {
+    today: f64,
+    per_day: f64,
+}
+
+impl Trend {
+    /// The trend of a share; `None` if there are too few weeks, or it does not clearly rise.
+    pub(super) fn of(weeks: &[(f64, Load)], share: impl Fn(&Load) -> f64) -> Option<Self> {
+        if weeks.len() < WEEKS_MIN {
+            return None;
+        }
+        let points = weeks.iter().map(|(day, load)| (*day, share(load)));
+        let points: Vec<(f64, f64)> = points.collect();
+        let mut slopes = Vec::new();
+        for (at, (day, value)) in points.iter().enumerate() {
+            let earlier = points.iter().skip(at + 1);
+            slopes.extend(earlier.map(|(then, was)| (value - was) / (day - then)));
+        }
+        let rising = slopes.iter().filter(|slope| **slope > 0.0).count();
+        if (rising as f64) < RISING_MIN * slopes.len() as f64 {
+            return None;
+        }
+        let per_day = median(slopes)?;
+        let today = points.iter().map(|(day, value)| value - per_day * day);
+        Some(Self {
+            today: median(today.collect())?,
+            per_day,
+        })
+    }
+
+    pub(super) fn share_in(self, days: u32) -> f64 {
+        self.today + self.per_day * f64::from(days)
+    }
+
+    /// Days until the share is 1, at least one; `None` if that is too far away to say.
+    pub(super) fn days_left(self) -> Option<u32> {
+        let days = ((1.0 - self.today) / self.per_day).round().max(1.0);
+        (days <= HORIZON_DAYS).then_some(days as u32)
+    }
+}
+
+fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    let lower = values.get(values.len().checked_sub(1)? / 2)?;
+    Some(lower.midpoint(*values.get(values.len() / 2)?))
+}

@@ -1,0 +1,210 @@
+//! What this process uses of its machine, and what it may use: the limits of the machine and of its control groups.
+//!
+//! What Linux does not tell is absent.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use castor_api::capacity::{Limit, Machine};
+use castor_config::files;
+
+/// Largest system file that is read, in bytes.
+const FILE_MAX: u64 = 64 * 1024;
+
+/// Resident memory of this process, in bytes.
+pub fn resident_memory() -> Option<u64> {
+    kilobytes(&text("/proc/self/status"), "VmRSS:")
+}
+
+/// Memory that programs of this machine can still get, in bytes.
+pub fn available_memory() -> Option<u64> {
+    kilobytes(&text("/proc/meminfo"), "MemAvailable:")
+}
+
+/// The tightest limit for the memory of this process, in bytes.
+pub fn memory_limit() -> Option<u64> {
+    let limits = describe("").memory.into_iter();
+    limits.map(|limit| u64::from(limit.amount) << 20).min()
+}
+
+/// Processor time that this process has used so far.
+pub(super) fn processor_time() -> Option<Duration> {
+    let stat = text("/proc/self/stat");
+    // The name of the program stands in brackets, and may have spaces.
+    let fields = stat.rsplit_once(')')?.1.split_whitespace();
+    let ticks = fields
+        .skip(11)
+        .take(2)
+        .map(|ticks| ticks.parse::<u64>().ok());
+    let ms = ticks.sum::<Option<u64>>()?.checked_mul(1000)?;
+    let ms = ms.checked_div(rustix::param::clock_ticks_per_second())?;
+    Some(Duration::from_millis(ms))
+}
+
+/// The limits of this process. If the kernel has no id, the machine counts as that of this `node` alone.
+pub(super) fn describe(node: &str) -> Machine {
+    describe_below(Path::new("/"), node)
+}
+
+fn describe_below(root: &Path, node: &str) -> Machine {
+    let boot = text(root.join("proc/sys/kernel/random/boot_id"));
+    let id = boot.split_whitespace().next().unwrap_or(node).to_owned();
+    let limit = |name: &str, amount: Option<u64>| {
+        Some(Limit {
+            id: format!("{id} {name}"),
+            // The first version of control groups writes "no limit" as a huge number.
+            amount: u32::try_from(amount?).ok()?,
+        })
+    };
+    let status = text(root.join("proc/self/status"));
+    let allowed = value(&status, "Cpus_allowed_list:").unwrap_or_default();
+    let count = listed(allowed).or_else(|| {
+        let count = std::thread::available_parallelism().ok()?;
+        u64::try_from(count.get()).ok()
+    });
+    let total = kilobytes(&text(root.join("proc/meminfo")), "MemTotal:");
+    let mut processors = Vec::from_iter(limit(allowed, count.map(|count| count * 1000)));
+    let mut memory = Vec::from_iter(limit("all", total.map(|bytes| bytes >> 20)));
+    for group in groups(root) {
+        // In containers different groups have the same path.
+        let Ok(name) = group
+            .metadata()
+            .map(|about| format!("group {}", about.ino()))
+        else {
+            continue;
+        };
+        let read = |file: &str| text(group.join(file));
+        let old = || read("cpu.cfs_quota_us") + " " + &read("cpu.cfs_period_us");
+        processors.extend(limit(
+            &name,
+            quota(&read("cpu.max")).or_else(|| quota(&old())),
+        ));
+        let bytes = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+        let bytes = bytes
+            .iter()
+            .filter_map(|file| read(file).trim().parse::<u64>().ok());
+        memory.extend(limit(&name, bytes.min().map(|bytes| bytes >> 20)));
+    }
+    Machine {
+        id,
+        processors,
+        memory,
+        ..Machine::default()
+    }
+}
+
+/// The folders of the control groups of this process and of all above them, in both versions.
+fn groups(root: &Path) -> Vec<PathBuf> {
+    let mut all = Vec::new();
+    for line in text(root.join("proc/self/cgroup")).lines() {
+        let Some((controllers, path)) = line
+            .split_once(':')
+            .and_then(|(_, rest)| rest.split_once(":/"))
+        else {
+            continue;
+        };
+        if controllers
+            .split(',')
+            .any(|one| matches!(one, "" | "cpu" | "memory"))
+        {
+            let top = root.join("sys/fs/cgroup").join(controllers);
+            all.extend(Path::new(path).ancestors().map(|group| top.join(group)));
+        }
+    }
+    all
+}
+
+/// Thousandths of a processor, from a quota and its period.
+fn quota(text: &str) -> Option<u64> {
+    let mut numbers = text.split_whitespace().map(str::parse::<u64>);
+    let (quota, period) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
+    quota.checked_mul(1000)?.checked_div(period)
+}
+
+/// How many numbers a list such as `0-3,8` has.
+fn listed(list: &str) -> Option<u64> {
+    let ranges = list.split(',').map(|range| {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        let (first, last) = (first.parse::<u16>().ok()?, last.parse::<u16>().ok()?);
+        Some(u64::from(last.checked_sub(first)?) + 1)
+    });
+    ranges.sum()
+}
+
+/// A file that cannot be read gives an empty text.
+fn text(path: impl AsRef<Path>) -> String {
+    let bytes = files::read_up_to(path.as_ref(), FILE_MAX).unwrap_or_default();
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    Some(
+        text.lines()
+            .find_map(|line| line.strip_prefix(name))?
+            .trim(),
+    )
+}
+
+/// The value of a line such as `VmRSS:   1234 kB`, in bytes.
+fn kilobytes(text: &str, name: &str) -> Option<u64> {
+    let value = value(text, name)?.strip_suffix("kB")?;
+    value.trim().parse::<u64>().ok()?.checked_mul(1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The limits for processors and memory on a machine with 5 processors and 4 GiB.
+    fn limits(cgroup: &str, groups: &[(&str, &str)]) -> [Vec<u32>; 2] {
+        let root = tempfile::tempdir().unwrap();
+        let write = |path: &str, text: &str| {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        };
+        write("proc/self/status", "Cpus_allowed_list:\t0-3,8\n");
+        write("proc/meminfo", "MemTotal:    4194304 kB\nMemFree: 1 kB\n");
+        write("proc/self/cgroup", cgroup);
+        for (path, text) in groups {
+            write(&format!("sys/fs/cgroup/{path}"), text);
+        }
+        let machine = describe_below(root.path(), "cas1");
+        [machine.processors, machine.memory].map(|all| all.iter().map(|one| one.amount).collect())
+    }
+
+    #[test]
+    fn control_groups_of_both_versions_limit_a_node() {
+        assert_eq!(limits("", &[]), [[5_000], [4_096]]);
+        let unit = [
+            ("system.slice/castor.service/cpu.max", "50000 100000\n"),
+            ("system.slice/castor.service/memory.max", "max\n"),
+            ("system.slice/cpu.max", "max 100000\n"),
+            ("system.slice/memory.max", "1073741824\n"),
+        ];
+        let found = limits("0::/system.slice/castor.service\n", &unit);
+        assert_eq!(found, [[5_000, 500], [4_096, 1_024]]);
+        let container = [
+            ("cpu.max", "150000 100000\n"),
+            ("memory.high", "536870912\n"),
+        ];
+        assert_eq!(limits("0::/\n", &container), [[5_000, 1_500], [4_096, 512]]);
+        let old = [
+            ("cpu,cpuacct/cpu.cfs_quota_us", "200000\n"),
+            ("cpu,cpuacct/cpu.cfs_period_us", "100000\n"),
+            ("memory/a/memory.limit_in_bytes", "268435456\n"),
+            ("memory/memory.limit_in_bytes", "9223372036854771712\n"),
+        ];
+        let found = limits("4:memory:/a\n2:cpu,cpuacct:/docker/a\n0::/\n", &old);
+        assert_eq!(found, [[5_000, 2_000], [4_096, 256]]);
+    }
+
+    #[test]
+    fn this_process_is_measured() {
+        assert!(resident_memory().is_some_and(|bytes| bytes > 0));
+        assert!(memory_limit() >= resident_memory() && available_memory().is_some());
+        assert!(processor_time().is_some());
+        assert_eq!(kilobytes("MemTotal: x kB", "MemTotal:"), None);
+    }
+}

@@ -1,0 +1,83 @@
+//! Turns readings of counters into what happened in the last minute. Only monotonic time counts here.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use castor_api::capacity::Hour;
+
+const MINUTE: Duration = Duration::from_secs(60);
+/// Readings that are closer than this are not remembered, which limits their number.
+const APART: Duration = Duration::from_secs(5);
+
+/// The counters at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reading {
+    pub(super) at: Instant,
+    pub(super) sign_ins: f64,
+    pub(super) tickets: f64,
+    /// Seconds of processor time.
+    pub(super) processor: f64,
+    pub(super) passwords: f64,
+}
+
+/// The readings of the last minute, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Minute(VecDeque<Reading>);
+
+impl Minute {
+    /// The rates of the minute that ends with this reading.
+    pub(super) fn until(&mut self, now: Reading) -> Hour {
+        let age = |then: &Reading| now.at.saturating_duration_since(then.at);
+        while self.0.get(1).is_some_and(|next| age(next) >= MINUTE) {
+            self.0.pop_front();
+        }
+        if self.0.back().is_none_or(|last| age(last) >= APART) {
+            self.0.push_back(now);
+        }
+        let then = self.0.front().unwrap_or(&now);
+        // The first seconds after a start do not stand for a whole minute.
+        let seconds = age(then).max(MINUTE).as_secs_f64();
+        let rate = |of: fn(&Reading) -> f64, unit: f64| {
+            ((of(&now) - of(then)) * unit / seconds).round() as u32
+        };
+        Hour {
+            sign_ins: rate(|one| one.sign_ins, 60.0),
+            tickets: rate(|one| one.tickets, 60.0),
+            processor: rate(|one| one.processor, 1000.0),
+            passwords: rate(|one| one.passwords, 1000.0),
+            ..Hour::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_is_that_of_a_whole_minute() {
+        let start = castor_config::clock::monotonic();
+        let mut minute = Minute::default();
+        for (second, count, tickets, processor) in [
+            (0, 500.0, 0, 0),
+            (10, 530.0, 30, 500),
+            (60, 560.0, 60, 1_000),
+            (70, 560.0, 30, 500),
+            // The process has stood still for ten minutes.
+            (670, 660.0, 10, 167),
+        ] {
+            let rates = minute.until(Reading {
+                at: start + Duration::from_secs(second),
+                sign_ins: 0.0,
+                tickets: count,
+                processor: count,
+                passwords: 0.0,
+            });
+            assert_eq!(
+                (rates.tickets, rates.processor),
+                (tickets, processor),
+                "{second}"
+            );
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Keeps the hourly peaks of this node for `castor capacity`, and shows the advice as metrics.
+//!
+//! It reads counters that exist anyway, so a request pays nothing. [`castor_api::capacity`] judges.
+
+mod file;
+pub mod machine;
+mod minute;
+mod peaks;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use castor_api::capacity::{Advice, History, Hour};
+use castor_config::{Live, clock};
+use castor_proto::ticket::TicketKind;
+use castor_replication::driver::{Handle, Readiness, state_of};
+use prometheus::{Counter, GaugeVec, IntGauge, Opts, Registry};
+use tokio::time::MissedTickBehavior;
+
+use crate::audit::{Action, Audit};
+use minute::{Minute, Reading};
+use peaks::{Peaks, lock};
+
+/// The name of the file in the state folder.
+const FILE: &str = "peaks";
+/// How often the counters are read.
+const SAMPLE: Duration = Duration::from_secs(10);
+/// How often the file is written, besides at a stop: a crash loses at most this much.
+const SAVE: Duration = Duration::from_secs(600);
+/// What counts as a ticket. Sign-ins with SAML and OpenID Connect have a service ticket, too.
+const TICKETS: [Action; 2] = [Action::ServiceTicketCreated, Action::ProxyTicketCreated];
+
+/// What a [`Recorder`] reads.
+#[derive(Debug)]
+pub struct Parts {
+    /// The replica.
+    pub handle: Handle,
+    /// The configuration in force.
+    pub live: Live,
+    /// Counts sign-ins and tickets.
+    pub audit: Audit,
+    /// Seconds of processor time for password hashes.
+    pub passwords: Counter,
+}
+
+/// Keeps the peaks of this node; cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Recorder(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    parts: Parts,
+    peaks: Peaks,
+    minute: Mutex<Minute>,
+    share: GaugeVec,
+    left: GaugeVec,
+    stored: IntGauge,
+}
+
+impl Recorder {
+    /// Goes on from the file in the state folder.
+    ///
+    /// # Errors
+    /// A metric is registered already.
+    pub fn open(parts: Parts, registry: &Registry) -> prometheus::Result<Self> {
+        let by_figure = |name: &str, help: &str| {
+            let gauges = GaugeVec::new(Opts::new(name, help), &["figure"])?;
+            registry.register(Box::new(gauges.clone())).map(|()| gauges)
+        };
+        let stored = IntGauge::new(
+            "castor_capacity_peaks_stored",
+            "1 while this node can keep its hourly peaks on its disk.",
+        )?;
+        registry.register(Box::new(stored.clone()))?;
+        let peaks = Peaks::open(parts.live.load().node.state_folder.join(FILE));
+        stored.set(peaks.problem().is_none().into());
+        Ok(Self(Arc::new(Inner {
+            parts,
+            peaks,
+            minute: Mutex::default(),
+            share: by_figure(
+                "castor_capacity_peak_ratio",
+                "The cluster's peak of 90 days as a part of its limit; for the processors, after the worst loss.",
+            )?,
+            left: by_figure(
+                "castor_capacity_left_seconds",
+                "Time until the weekly peaks reach the limit; absent if no trend leads there within a year.",
+            )?,
+            stored,
+        })))
+    }
+
+    /// Reads the counters and writes the file from time to time, until it is aborted.
+    pub async fn follow(self) {
+        let mut progress = self.0.parts.handle.progress();
+        // Without replication the node stops anyway.
+        let _ = progress.wait_for(|progress| progress.bootstrapped).await;
+        let sampling = async {
+            let mut ticks = tokio::time::interval(SAMPLE);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            loop {
+                ticks.tick().await;
+                self.sample().await;
+            }
+        };
+        // By itself, so that a disk that hangs does not stop the samples.
+        let saving = async {
+            loop {
+                tokio::time::sleep(SAVE).await;
+                self.save().await;
+            }
+        };
+        tokio::join!(sampling, saving);
+    }
+
+    /// Writes the file with the peaks up to this moment.
+    pub async fn save(&self) {
+        self.sample().await;
+        let inner = Arc::clone(&self.0);
+        // An error is a panic, which has been logged.
+        let _ = tokio::task::spawn_blocking(move || inner.peaks.save()).await;
+        self.0.stored.set(self.0.peaks.problem().is_none().into());
+    }
+
+    /// The peaks up to this moment, and the limits of this node.
+    pub async fn history(&self) -> History {
+        self.sample().await;
+        let node = self.0.parts.handle.node().to_string();
+        let mut machine = machine::describe(&node);
+        let config = self.0.parts.live.load();
+        machine.request_threads = config.node.threads;
+        machine.password_threads = config.authn.password.threads;
+        History {
+            node,
+            machine,
+            hours: self.0.peaks.hours(),
+            problem: self.0.peaks.problem(),
+        }
+    }
+
+    /// Shows the advice in the metrics.
+    pub fn show(&self, advice: &Advice) {
+        for forecast in &advice.forecasts {
+            let figure = [forecast.figure.name()];
+            self.0.share.with_label_values(&figure).set(forecast.share);
+            match forecast.days_left {
+                Some(days) => {
+                    let left = self.0.left.with_label_values(&figure);
+                    left.set(f64::from(days) * 86_400.0);
+                }
+                // An error says that there was none.
+                None => drop(self.0.left.remove_label_values(&figure)),
+            }
+        }
+    }
+
+    async fn sample(&self) {
+        let Parts {
+            handle,
+            audit,
+            passwords,
+            ..
+        } = &self.0.parts;
+        // Filling itself is no load of people, and the node may not know the date yet.
+        if handle.readiness() == Readiness::Bootstrapping {
+            *lock(&self.0.minute) = Minute::default();
+            return;
+        }
+        let rates = lock(&self.0.minute).until(Reading {
+            at: clock::monotonic(),
+            sign_ins: audit.count(Action::TicketGrantingTicketCreated) as f64,
+            tickets: TICKETS
+                .iter()
+                .map(|action| audit.count(*action) as f64)
+                .sum(),
+            processor: machine::processor_time().unwrap_or_default().as_secs_f64(),
+            passwords: passwords.get(),
+        });
+        let peers = handle
+            .status()
+            .await
+            .map(|status| status.peers)
+            .unwrap_or_default();
+        let ready = peers
+            .iter()
+            .filter(|peer| state_of(peer.phase, peer.there) == "ready");
+        let sessions = handle.store().gauges().tickets(TicketKind::Tgt);
+        let memory = machine::resident_memory().unwrap_or_default() >> 20;
+        self.0.peaks.raise(Hour {
+            hour: Hour::of(handle.date_now()),
+            nodes: u32::try_from(ready.count() + 1).unwrap_or_default(),
+            sessions: u32::try_from(sessions).unwrap_or_default(),
+            memory: u32::try_from(memory).unwrap_or_default(),
+            ..rates
+        });
+    }
+}

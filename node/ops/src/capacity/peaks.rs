@@ -1,0 +1,178 @@
+//! The hourly peaks of this node, in memory and on its disk.
+
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use castor_api::capacity::{HOURS_MAX, Hour};
+
+use super::file::{self, Hours};
+
+#[derive(Debug)]
+pub(super) struct Peaks {
+    hours: Mutex<Hours>,
+    /// Absent if the file must be left alone. The lock lets one write at a time.
+    path: Option<Mutex<PathBuf>>,
+    problem: Mutex<Option<String>>,
+}
+
+impl Peaks {
+    /// Goes on from the file. No file keeps a node from starting.
+    pub(super) fn open(path: PathBuf) -> Self {
+        let (hours, problem) = match file::read(&path) {
+            Ok(hours) => (hours, None),
+            Err(error) => {
+                let path = path.display();
+                tracing::warn!(%path, %error, "new peaks are kept in memory only");
+                let problem =
+                    format!("{path} {error}; to begin anew, remove it and restart the node");
+                (Hours::new(), Some(problem))
+            }
+        };
+        Self {
+            hours: hours.into(),
+            path: problem.is_none().then(|| path.into()),
+            problem: problem.into(),
+        }
+    }
+
+    /// Raises the peaks of the present hour.
+    pub(super) fn raise(&self, now: Hour) {
+        let mut hours = lock(&self.hours);
+        let peaks = hours.entry(now.hour).or_default();
+        *peaks = peaks.join(now);
+        // By number and not by date, so that a clock that jumps ahead wipes nothing out.
+        while hours.len() > HOURS_MAX as usize {
+            let farthest = hours
+                .keys()
+                .copied()
+                .max_by_key(|hour| hour.abs_diff(now.hour));
+            hours.remove(&farthest.unwrap_or_default());
+        }
+    }
+
+    pub(super) fn hours(&self) -> Vec<Hour> {
+        lock(&self.hours).values().copied().collect()
+    }
+
+    /// Why the peaks would not outlast a restart.
+    pub(super) fn problem(&self) -> Option<String> {
+        lock(&self.problem).clone()
+    }
+
+    /// Writes the file; blocks. After a failure the next call tries again.
+    pub(super) fn save(&self) {
+        let Some(path) = self.path.as_ref().map(lock) else {
+            return;
+        };
+        let problem = file::write(&path, &self.hours()).err();
+        let before = std::mem::replace(&mut *lock(&self.problem), problem.clone());
+        if let (None, Some(error)) = (before, problem) {
+            tracing::warn!(error, "new peaks are kept in memory only");
+        }
+    }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As the first release with this format wrote it.
+    const STORED: &str = "castor-peaks 1\n500000 3 60 900 12000 450 300 180 e3daa230\n500001 3 5 70 11000 40 20 179 6f20902a\n";
+
+    fn at(hour: u32, sessions: u32) -> Hour {
+        Hour {
+            hour,
+            sessions,
+            ..Hour::default()
+        }
+    }
+
+    fn stored(text: impl AsRef<[u8]>) -> (tempfile::TempDir, PathBuf) {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("peaks");
+        std::fs::write(&path, text).unwrap();
+        (folder, path)
+    }
+
+    #[test]
+    fn a_restart_goes_on_with_the_same_hour_whatever_a_crash_has_left() {
+        let (folder, path) = stored(STORED);
+        let leftover = folder.path().join(format!(".peaks.{}", std::process::id()));
+        std::fs::write(leftover, "castor-pea").unwrap();
+        let peaks = Peaks::open(path.clone());
+        peaks.raise(at(500_001, 10));
+        peaks.save();
+        assert_eq!(peaks.problem(), None);
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), STORED);
+        peaks.raise(at(500_001, 20_000));
+        peaks.save();
+        let row = Vec::from(Peaks::open(path).hours()[1]);
+        assert_eq!(row, [500_001, 3, 5, 70, 20_000, 40, 20, 179]);
+    }
+
+    #[test]
+    fn damage_costs_only_the_lines_that_it_hits() {
+        for (text, left) in [
+            (STORED.replace("12000", "92000").into_bytes(), 1),
+            (STORED.as_bytes()[..STORED.len() - 4].to_vec(), 1),
+            (STORED.replace("castor-", "\0\0").into_bytes(), 2),
+            (vec![0xff; 2_000_000], 0),
+            (Vec::new(), 0),
+        ] {
+            let (_folder, path) = stored(text);
+            let peaks = Peaks::open(path.clone());
+            assert_eq!(peaks.hours().len(), left);
+            peaks.raise(at(500_002, 1));
+            peaks.save();
+            assert_eq!(Peaks::open(path).hours().len(), left + 1);
+        }
+    }
+
+    #[test]
+    fn the_file_of_a_later_release_stays_as_it_is() {
+        let (_folder, path) = stored("castor-peaks 2\nanything");
+        let peaks = Peaks::open(path.clone());
+        peaks.raise(at(1, 1));
+        peaks.save();
+        assert_eq!(peaks.hours(), [at(1, 1)]);
+        assert!(peaks.problem().unwrap().contains("of a later release"));
+        assert_eq!(std::fs::read(path).unwrap(), b"castor-peaks 2\nanything");
+    }
+
+    #[test]
+    fn what_cannot_be_written_is_written_later() {
+        let (folder, path) = stored(STORED);
+        let peaks = Peaks::open(path.clone());
+        std::fs::remove_dir_all(folder.path()).unwrap();
+        peaks.save();
+        assert!(peaks.problem().unwrap().starts_with("cannot write"));
+        std::fs::create_dir(folder.path()).unwrap();
+        peaks.save();
+        assert_eq!(
+            (peaks.problem(), Peaks::open(path).hours().len()),
+            (None, 2)
+        );
+    }
+
+    #[test]
+    fn ninety_days_are_small_and_outlast_a_clock_that_jumps() {
+        let (_folder, path) = stored("");
+        let peaks = Peaks::open(path.clone());
+        let largest = |hour| Hour {
+            hour,
+            ..Hour::from(vec![u32::MAX; 8])
+        };
+        let last = 500_000 + HOURS_MAX;
+        for hour in (500_000..=last).chain([900_000, 7, last + 1, last + 2]) {
+            peaks.raise(largest(hour));
+        }
+        let hours: Vec<u32> = peaks.hours().iter().map(|one| one.hour).collect();
+        assert_eq!(hours, Vec::from_iter(500_003..=last + 2));
+        peaks.save();
+        assert!(path.metadata().unwrap().len() < 210_000);
+    }
+}
