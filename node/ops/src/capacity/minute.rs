@@ -25,6 +25,11 @@ pub(super) struct Reading {
 pub(super) struct Minute(VecDeque<Reading>);
 
 impl Minute {
+    /// Counts what happens after this reading.
+    pub(super) fn starting_with(first: Reading) -> Self {
+        Self([first].into())
+    }
+
     /// The rates of the minute that ends with this reading.
     pub(super) fn until(&mut self, now: Reading) -> Hour {
         let age = |then: &Reading| now.at.saturating_duration_since(then.at);

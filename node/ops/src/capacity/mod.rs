@@ -161,12 +161,7 @@ impl Recorder {
             passwords,
             ..
         } = &self.0.parts;
-        // Filling itself is no load of people, and the node may not know the date yet.
-        if handle.readiness() == Readiness::Bootstrapping {
-            *lock(&self.0.minute) = Minute::default();
-            return;
-        }
-        let rates = lock(&self.0.minute).until(Reading {
+        let reading = Reading {
             at: clock::monotonic(),
             sign_ins: audit.count(Action::TicketGrantingTicketCreated) as f64,
             tickets: TICKETS
@@ -175,7 +170,13 @@ impl Recorder {
                 .sum(),
             processor: machine::processor_time().unwrap_or_default().as_secs_f64(),
             passwords: passwords.get(),
-        });
+        };
+        // Filling itself is no load of people, and the node may not know the date yet.
+        if handle.readiness() == Readiness::Bootstrapping {
+            *lock(&self.0.minute) = Minute::starting_with(reading);
+            return;
+        }
+        let rates = lock(&self.0.minute).until(reading);
         let peers = handle
             .status()
             .await
