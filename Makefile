@@ -7,6 +7,7 @@ CARGO ?= cargo
 DEMO_DIR ?= castor-demo
 FAULTS ?= all
 SEEDS ?= 200
+THIRTY ?= 2
 TURMOIL_SECONDS ?= 60
 # The revision that `castor status` and castor_build_info show.
 REVISION = $(or $(CASTOR_REVISION),$(shell git describe --always --dirty --abbrev=12 2>/dev/null),unknown)
@@ -90,8 +91,9 @@ fix: ## what verify would complain about and a machine can mend: formatting, sim
 	$(CARGO) fmt --all
 
 .PHONY: sim
-sim: ## simulated clusters under faults: SEEDS=200 of them, or SEED=n for one again
+sim: ## simulated clusters under faults: SEEDS=200 small ones and THIRTY=2 of thirty nodes, or SEED=n for one again
 	$(CARGO) run $(SIMULATOR) -- $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
+	$(if $(SEED),,$(CARGO) run $(SIMULATOR) -- --thirty --seeds $(THIRTY))
 
 .PHONY: mutants
 mutants: ## plants one defect after another in the engine; the simulation must find each

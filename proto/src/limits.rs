@@ -5,7 +5,7 @@
 //! sizes of queues are not here, but in the code that uses them.
 
 /// Maximum payload of one frame, bytes (4 MiB): what a receiver may have to hold for each open stream. With 3
-/// lanes and 9 peers this limits the frame buffers to 108 MiB in the worst case. In practice they need a
+/// lanes and 29 peers this limits the frame buffers to 348 MiB in the worst case. In practice they need a
 /// fraction of it, because senders stop gathering at [`BATCH_BYTES_MAX`].
 pub const FRAME_MAX: usize = 4 << 20;
 
@@ -68,7 +68,10 @@ pub const DIGEST_KEYS_MAX: usize = 4_096;
 /// Most counters of failed sign-ins in one message: about 70 KiB.
 pub const FAILURES_MAX: usize = 1_024;
 
-/// Most members of a cluster.
+/// Most nodes of a cluster (rule 26).
+pub const NODES_MAX: usize = 30;
+
+/// Most names that a node knows: those of all nodes, and as many that were replaced within a day.
 pub const MEMBERS_MAX: usize = 64;
 
 /// Longest advertised address, bytes: a DNS name (253), a colon, a port (5), rounded up.
@@ -120,6 +123,7 @@ const _: () = assert!(
     crate::ids::NodeName::MAX <= u8::MAX as usize,
     "names carry an 8-bit length"
 );
+const _: () = assert!(2 * NODES_MAX <= MEMBERS_MAX);
 const _: () = assert!(HELLO_MAX < FRAME_MAX && GOSSIP_MAX < FRAME_MAX);
 
 /// Latest time that is accepted, milliseconds since the Unix epoch: the year 2527. The sum of two such times

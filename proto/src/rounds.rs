@@ -14,7 +14,8 @@ use crate::ticket::TicketKey;
 #[derive(Debug, Clone, PartialEq, Eq, Default, SchemaRead, SchemaWrite)]
 pub struct Position {
     /// The node itself with the head of its own stream, then every other member that it knows by a link or by
-    /// gossip, with how much of that stream it has applied.
+    /// gossip or has lost within a minute, with how much of that stream it has applied. A stream with an open
+    /// gap is left out.
     pub vector: Vec<(Member, u64)>,
     /// For how many milliseconds nothing has happened that explains a difference.
     pub quiet_ms: u64,

@@ -69,6 +69,7 @@ impl Engine {
         // A peer that is new here also holds tickets that are not in its own stream.
         let passes = next > inbound.applied + 1;
         let gap = passes || (inbound.applied == 0 && !unasked);
+        inbound.gaps += u64::from(passes);
         inbound.reach(next.saturating_sub(1), own);
         inbound.head = inbound.head.max(head);
         if !unasked {

@@ -10,8 +10,8 @@ use castor_proto::rounds::{
 };
 use castor_proto::ticket::TicketKey;
 
-use super::Engine;
 use super::digests::bucket_of;
+use super::{Engine, stats};
 
 /// Most shards that are searched for one answer. With 1,000,000 tickets each has about 4,000.
 pub(super) const WALKS_MAX: usize = 8;
@@ -75,6 +75,7 @@ impl Engine {
             room -= digests.len();
             told.push(TicketDigests { of, digests, more });
         }
+        stats::add(&self.stats.buckets_listed, told.len() as u64);
         told
     }
 

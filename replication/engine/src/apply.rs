@@ -8,7 +8,7 @@ use castor_proto::ticket::{BodyFacts, TicketKey};
 
 use super::record::Outline;
 use super::store::is_idle;
-use super::{Engine, Event, stats};
+use super::{Engine, Event, recent, stats};
 
 /// Longest life that any ticket may have, milliseconds: 400 days.
 const LIFE_MAX_MS: u64 = 400 * 24 * 3_600_000;
@@ -39,6 +39,12 @@ impl Engine {
     pub(super) fn apply_accepted(&mut self, entry: &Entry, body: NewBody) -> Joined {
         let change = self.store.join(entry);
         let shard = entry.key.shard();
+        self.recent.note(recent::Change {
+            at: self.now.mono,
+            key: entry.key,
+            value: change.digest_flip,
+            is_update: !change.inserted,
+        });
         if let Some(before) = change.moved_from {
             self.digests.flip(shard, before, change.old_digest, -1);
             self.digests
@@ -179,6 +185,12 @@ impl Engine {
             let ended = self.expired_duty(&key);
             if let Some((hard_expiry, digest)) = self.store.remove_if(&key, over) {
                 self.digests.flip(key.shard(), hard_expiry, digest, -1);
+                self.recent.note(recent::Change {
+                    at: self.now.mono,
+                    key,
+                    value: digest,
+                    is_update: false,
+                });
                 self.duties.forget(&key);
                 if let Some(entry) = ended {
                     self.event(Event::LogoutDuty { entry });

@@ -12,8 +12,9 @@ use castor_proto::rounds::{Digested, DigestsWanted};
 use castor_proto::ticket::TicketKey;
 
 use super::config::Micros;
-use super::descent::Descent;
+use super::descent::{Descent, Difference};
 use super::digests::{Edge, bucket_of};
+use super::losses::Places;
 use super::peers::{Gossip, Peer};
 use super::timers::Timer;
 use super::{Engine, Event, MS, stats};
@@ -37,6 +38,10 @@ pub(super) struct CompareOp {
     sent: u64,
     /// The gap in this node's stream that the comparison closes.
     gap: Option<u64>,
+    /// How many gaps the peer's stream had left when the comparison began. It closes them.
+    gaps_of_peer: u64,
+    /// How far the peer had the streams of lost members, if the comparison is only for them (rule 27).
+    places: Option<Places>,
 }
 
 impl CompareOp {
@@ -49,13 +54,27 @@ impl CompareOp {
             received: 0,
             sent: 0,
             gap: None,
+            gaps_of_peer: 0,
+            places: None,
+        }
+    }
+
+    /// Notes that these entries must be fetched, sent, or both.
+    fn exchange(&mut self, found: Vec<Difference>) {
+        for differs in found {
+            if differs.theirs != 0 {
+                self.wanted.push(differs.key);
+            }
+            if differs.mine != 0 {
+                self.give.push(differs.key);
+            }
         }
     }
 }
 
 impl Engine {
-    /// Compares with every peer, now or as soon as it can be reached: after a broken stream, a death, or a
-    /// logout that not everybody acknowledged.
+    /// Compares with every peer, now or as soon as it can be reached: after filling, a logout that not
+    /// everybody acknowledged, or the loss of a stream with an open gap.
     pub(super) fn repair_after_break(&mut self) {
         self.disturbed();
         let peers: Vec<Member> = self.peers.iter().map(|peer| peer.member.clone()).collect();
@@ -114,12 +133,11 @@ impl Engine {
         }
     }
 
-    /// A comparison that started after this gap had opened has ended.
-    fn close_gap(&mut self, peer: &Member, number: Option<u64>) {
-        if let Some(peer) = self.peers.exact_mut(peer)
-            && peer.out.gap.map(|gap| gap.number) == number
-        {
-            peer.out.gap = None;
+    /// A comparison has ended. It closes the gaps that were open when it started.
+    fn close_gaps(&mut self, op: &CompareOp) {
+        if let Some(peer) = self.peers.exact_mut(&op.way.peer) {
+            peer.out.gap.take_if(|gap| Some(gap.number) == op.gap);
+            peer.inbound.closed = peer.inbound.closed.max(op.gaps_of_peer);
         }
     }
 
@@ -143,6 +161,27 @@ impl Engine {
         };
         let mut op = CompareOp::new(Descent::new(peer.clone(), first, whole));
         op.gap = gap;
+        op.gaps_of_peer = self.peers.exact(peer).map_or(0, |peer| peer.inbound.gaps);
+        self.compare_begin(op);
+    }
+
+    /// Fetches what a peer has more of the streams of lost members (rule 27).
+    pub(super) fn catch_up_with(&mut self, peer: &Member, places: Places) {
+        let mut op = CompareOp::new(Descent::patient(peer.clone(), self.first_with(peer)));
+        op.places = Some(places);
+        self.compare_begin(op);
+    }
+
+    /// Whether such a comparison is under way with a peer that still answers.
+    pub(super) fn is_catching_up(&self) -> bool {
+        let answers = |peer: &Peer| peer.is_reachable() && !peer.suspect;
+        self.compares.iter().any(|(_, op)| {
+            op.places.is_some() && self.peers.exact(&op.way.peer).is_some_and(answers)
+        })
+    }
+
+    fn compare_begin(&mut self, op: CompareOp) {
+        stats::count(&self.stats.comparisons);
         let asked = op.way.begin();
         self.compare_ask(op, asked);
     }
@@ -195,6 +234,13 @@ impl Engine {
         }
     }
 
+    /// Goes on after the wait for changes on their way.
+    pub(super) fn compare_on(&mut self, number: u64) {
+        if let Some(op) = self.compares.remove(number) {
+            self.compare_next(op);
+        }
+    }
+
     /// Processes an answer. Returns it if no comparison has asked for it.
     pub(super) fn compared(&mut self, from: &Member, rpc: u64, told: Digested) -> Option<Digested> {
         let Some(mut op) = self.compares.remove_if(rpc, |op| op.way.peer == *from) else {
@@ -206,14 +252,7 @@ impl Engine {
             self.compare_wait(op);
             return None;
         }
-        for differs in found {
-            if differs.theirs != 0 {
-                op.wanted.push(differs.key);
-            }
-            if differs.mine != 0 {
-                op.give.push(differs.key);
-            }
-        }
+        op.exchange(found);
         self.compare_next(op);
         None
     }
@@ -221,6 +260,15 @@ impl Engine {
     /// Continues with the deepest level that has work left.
     fn compare_next(&mut self, mut op: CompareOp) {
         let peer = op.way.peer.clone();
+        if let Some(asked) = op.way.before_wait() {
+            return self.compare_ask(op, asked);
+        }
+        let mut found = Vec::new();
+        if let Some(until) = self.settle(&mut op.way, &mut found) {
+            let number = self.compare_wait(op);
+            return self.timers.set(until, Timer::CompareOn(number));
+        }
+        op.exchange(found);
         if !op.wanted.is_empty() {
             let at = op.wanted.len().saturating_sub(ENTRIES_PER_STEP);
             op.asked = op.wanted.split_off(at);
@@ -247,7 +295,7 @@ impl Engine {
             return self.compare_ask(op, asked);
         }
         let (received, sent) = (op.received, op.sent);
-        self.close_gap(&peer, op.gap);
+        self.close_gaps(&op);
         if received + sent > 0 {
             self.event(Event::Repaired {
                 peer: peer.clone(),
@@ -255,7 +303,11 @@ impl Engine {
                 sent,
             });
         }
-        self.fill_compared(&peer);
+        match &op.places {
+            // Only now: a comparison may break off, and then this node must still know what it lacks.
+            Some(places) => self.losses.reach(places),
+            None => self.fill_compared(&peer),
+        }
         self.repair_if_due(&peer);
     }
 

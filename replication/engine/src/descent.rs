@@ -17,10 +17,15 @@ use castor_proto::ticket::TicketKey;
 
 use super::Engine;
 use super::answer::WALKS_MAX;
+use super::config::Micros;
 use super::digests::Edges;
+use super::recent::{ON_ITS_WAY, Span};
 
 /// Shards whose buckets are asked for in one message.
 const SHARDS_PER_STEP: usize = 64;
+
+/// Most tickets in use that are asked about before the wait: 16 KiB each way.
+const IN_USE_MAX: usize = 1_024;
 
 /// How far a node has come on its way down.
 pub(super) struct Descent {
@@ -29,11 +34,32 @@ pub(super) struct Descent {
     first: u32,
     /// Whether nothing is left out, however much the clocks differ.
     whole: bool,
+    /// Whether it leaves out shards that differ only by changes on their way.
+    patient: bool,
+    wait: Option<Wait>,
     shards: VecDeque<ShardFrom>,
     buckets: VecDeque<BucketFrom>,
     /// The shards that the current question is about.
     asked_shards: Vec<ShardFrom>,
     asked_buckets: Vec<BucketFrom>,
+}
+
+/// What a peer has said, while this node waits for the changes on their way.
+struct Wait {
+    until: Micros,
+    /// Its digests of all shards.
+    shards: Vec<u128>,
+    /// Tickets that have just changed. Two changes of one may come in either order, so the peer may have a state that this node
+    /// never has.
+    in_use: Vec<TicketKey>,
+    /// Its digests of these, from a moment after those of the shards; empty until it has answered.
+    states: Vec<u128>,
+}
+
+impl Wait {
+    fn lacks_states(&self) -> bool {
+        self.states.len() != self.in_use.len()
+    }
 }
 
 /// A ticket that differs, with its digest on both nodes; 0 where it is missing.
@@ -49,6 +75,8 @@ impl Descent {
             peer,
             first,
             whole,
+            patient: false,
+            wait: None,
             shards: VecDeque::new(),
             buckets: VecDeque::new(),
             asked_shards: Vec::new(),
@@ -56,9 +84,24 @@ impl Descent {
         }
     }
 
+    /// A way down that first waits for the changes on their way. It finds all that the peer has and this node lacks, but not
+    /// what the peer lacks of the latest changes.
+    pub(super) fn patient(peer: Member, first: u32) -> Self {
+        Self {
+            patient: true,
+            ..Self::new(peer, first, false)
+        }
+    }
+
     /// The first question.
     pub(super) fn begin(&self) -> DigestsWanted {
         DigestsWanted::Shards(self.first)
+    }
+
+    /// The question that comes before the wait, if it is still open.
+    pub(super) fn before_wait(&self) -> Option<DigestsWanted> {
+        let wait = self.wait.as_ref().filter(|wait| wait.lacks_states())?;
+        Some(DigestsWanted::States(wait.in_use.clone()))
     }
 
     /// Whether there is nothing left to ask.
@@ -137,10 +180,70 @@ impl Engine {
         found: &mut Vec<Difference>,
     ) -> bool {
         match told {
-            Digested::Shards(first, theirs) => self.told_shards(descent, first, &theirs),
+            Digested::Shards(first, theirs) => self.told_shards(descent, first, theirs),
             Digested::Buckets(told) => self.told_buckets(descent, told),
             Digested::Pairs(told) => self.told_pairs(descent, told, found),
-            Digested::States(_) => false,
+            Digested::States(states) => {
+                let fits =
+                    |wait: &&mut Wait| wait.lacks_states() && wait.in_use.len() == states.len();
+                let wait = descent.wait.as_mut().filter(fits);
+                wait.map(|wait| wait.states = states).is_some()
+            }
+        }
+    }
+
+    /// Until when the way down must still wait for changes on their way. After that, leaves out the shards that they explain.
+    /// Tickets in use that were needed to explain a shard are added to `found`.
+    pub(super) fn settle(
+        &self,
+        descent: &mut Descent,
+        found: &mut Vec<Difference>,
+    ) -> Option<Micros> {
+        let now = self.now.mono;
+        let Some(wait) = descent.wait.take_if(|wait| wait.until <= now) else {
+            return descent.wait.as_ref().map(|wait| wait.until);
+        };
+        let mut changes: BTreeMap<u8, Vec<u128>> = BTreeMap::new();
+        for change in self.recent.changes(now) {
+            let values = changes.entry(change.key.shard()).or_default();
+            values.push(change.value);
+        }
+        let mut in_use: BTreeMap<u8, Vec<Difference>> = BTreeMap::new();
+        for (key, theirs) in wait.in_use.into_iter().zip(wait.states) {
+            let mine = self.settled_digest(&key);
+            let differs = (mine != theirs).then_some(Difference { key, mine, theirs });
+            in_use.entry(key.shard()).or_default().extend(differs);
+        }
+        let edges = self.edges_for(descent);
+        descent.shards.retain(|ShardFrom { shard, .. }| {
+            let theirs = wait.shards.get(usize::from(*shard)).copied().unwrap_or(0);
+            let explains = |span| self.digests.explains(*shard, theirs, &edges, &span);
+            let changes = changes.get(shard).into_iter().flatten().copied();
+            if explains(Span::of(changes.clone())) {
+                return false;
+            }
+            let tickets = in_use.remove(shard).unwrap_or_default();
+            let values = tickets.iter().map(|ticket| ticket.mine ^ ticket.theirs);
+            let is_explained = explains(Span::of(values.chain(changes)));
+            if is_explained {
+                found.extend(tickets);
+            }
+            !is_explained
+        });
+        None
+    }
+
+    /// The wait for the changes on their way in these shards, which are sorted.
+    fn wait_for(&self, differing: &[u8], shards: Vec<u128>) -> Wait {
+        let updates = self.recent.changes(self.now.mono).filter(|change| {
+            change.is_update && differing.binary_search(&change.key.shard()).is_ok()
+        });
+        let in_use: BTreeSet<TicketKey> = updates.map(|change| change.key).collect();
+        Wait {
+            until: self.now.mono + ON_ITS_WAY,
+            shards,
+            in_use: in_use.into_iter().take(IN_USE_MAX).collect(),
+            states: Vec::new(),
         }
     }
 
@@ -153,7 +256,7 @@ impl Engine {
         self.edges_around(offset, descent.first)
     }
 
-    fn told_shards(&mut self, descent: &mut Descent, first: u32, theirs: &[u128]) -> bool {
+    fn told_shards(&mut self, descent: &mut Descent, first: u32, theirs: Vec<u128>) -> bool {
         let asked = descent.asked_shards.is_empty() && descent.asked_buckets.is_empty();
         if first < descent.first || !descent.is_over() || !asked {
             return false;
@@ -163,7 +266,10 @@ impl Engine {
         }
         let first = descent.first;
         let edges = self.edges_for(descent);
-        let mut shards = self.digests.differing_shards(theirs, &edges);
+        let mut shards = self.digests.differing_shards(&theirs, &edges);
+        if descent.patient && !shards.is_empty() {
+            descent.wait = Some(self.wait_for(&shards, theirs));
+        }
         // With limited work, each way down starts at another shard, so that none is left out for ever.
         let turn = self.random.u64() as usize % shards.len().max(1);
         shards.rotate_left(turn);

@@ -12,6 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use castor_proto::ids::WallMs;
 
+use super::recent::Span;
+
 /// Length of a bucket, milliseconds.
 const BUCKET_MS: u64 = 300_000;
 
@@ -178,6 +180,12 @@ impl Digests {
         let differ =
             both.filter(|((mine, theirs), _)| !edges.fit(|edge| mine.from(edge) == **theirs));
         differ.map(|(_, shard)| shard).collect()
+    }
+
+    /// Whether these changes explain how a shard differs from the peer's digest, whichever edge it has.
+    pub(super) fn explains(&self, shard: u8, theirs: u128, edges: &Edges, changes: &Span) -> bool {
+        let mine = self.shards.get(usize::from(shard));
+        mine.is_some_and(|mine| edges.fit(|edge| changes.contains(mine.from(edge) ^ theirs)))
     }
 
     /// The digests of the buckets of one shard, starting at `first`.

@@ -36,6 +36,7 @@ mod keymap;
 mod links;
 mod lists;
 mod logout;
+mod losses;
 mod ops;
 mod output;
 mod packed_id;
@@ -45,6 +46,7 @@ mod quiet;
 #[cfg(all(test, feature = "shuttle"))]
 mod races;
 mod random;
+mod recent;
 mod record;
 mod refresh;
 mod restore;
@@ -68,6 +70,7 @@ use std::sync::Arc;
 
 use castor_proto::ids::{Member, WallMs};
 use castor_proto::message::{Lane, PeerMessage, Phase};
+use castor_proto::rounds::{Digested, Position};
 
 pub use config::{Config, MS, Micros, Tuning};
 pub use dates::{Dating, HostClock};
@@ -110,6 +113,7 @@ pub struct Engine {
     stream: stream::Stream,
     singles: singles::Singles,
     digests: digests::Digests,
+    recent: recent::Recent,
     entry_expiry: expiry::ExpiryIndex,
     single_expiry: expiry::ExpiryIndex,
     numbers: ops::Numbers,
@@ -128,6 +132,7 @@ pub struct Engine {
     fill: fill::Fill,
     drain: drain::Drain,
     duties: duties::Duties,
+    losses: losses::Losses,
     rounds: rounds::Rounds,
     walks: failures::Walks,
     /// Since when nothing has happened that explains a difference.
@@ -200,6 +205,7 @@ impl Engine {
             peers: peers::Peers::default(),
             singles: singles::Singles::default(),
             digests,
+            recent: recent::Recent::default(),
             entry_expiry: expiry::ExpiryIndex::default(),
             single_expiry: expiry::ExpiryIndex::default(),
             numbers,
@@ -215,6 +221,7 @@ impl Engine {
             facts: facts::Facts::default(),
             drain: drain::Drain::default(),
             duties: duties::Duties::default(),
+            losses: losses::Losses::default(),
             rounds: rounds::Rounds::default(),
             walks: failures::Walks::default(),
             quiet_since: now.mono,
@@ -466,12 +473,17 @@ impl Engine {
                 rpc,
                 position,
                 digests,
-            } => {
-                if let Some(digests) = self.compared(from, rpc, digests) {
-                    self.told_in_round(from, rpc, position, digests);
-                }
-            }
+            } => self.round_reply(from, rpc, position, digests),
             PeerMessage::Failures { counters } => self.learn_failures(&counters),
+        }
+    }
+
+    /// Inquiries, comparisons and digest rounds ask with the same message.
+    fn round_reply(&mut self, from: &Member, rpc: u64, position: Position, digests: Digested) {
+        if !self.inquired(from, rpc, &position)
+            && let Some(digests) = self.compared(from, rpc, digests)
+        {
+            self.told_in_round(from, rpc, position, digests);
         }
     }
 
@@ -482,9 +494,13 @@ impl Engine {
             Timer::Acks(number) => self.ack_timeout(number),
             Timer::Find(number) => self.find_timeout(number),
             Timer::Compare(number) => self.compare_timeout(number),
+            Timer::CompareOn(number) => self.compare_on(number),
+            Timer::Inquire => self.inquire(),
+            Timer::Inquiry(number) => self.inquiry_timeout(number),
             Timer::Part(number) => self.part_timeout(number),
             Timer::Housekeeping => self.housekeeping(),
             Timer::Round => self.round(),
+            Timer::RoundOn => self.round_on(),
             Timer::Expiry => self.expire(),
             Timer::Resend(node, seq) => self.resend(&node, seq),
             // What is due is sent when the outputs are read.
@@ -499,6 +515,7 @@ impl Engine {
         self.tell_all();
         self.watch_clock();
         self.repair_around_a_cut();
+        self.watch_losses();
         self.watch_quiet();
         self.watch_failures();
         let again = self.now.mono + self.config.ping_interval;

@@ -25,6 +25,7 @@ impl Engine {
         let old = self.peers.get(&member.node).map(|peer| peer.member.clone());
         if let Some(old) = old.filter(|old| old != member) {
             // The old incarnation must lose its place first, so that no duty goes to it.
+            self.lose_if_there(&old);
             self.peers.admit(member, fresh.clone());
             self.member_gone(&old);
         }
@@ -66,7 +67,7 @@ impl Engine {
         peer.inbound.started = false;
         self.clock.forget(&member.node);
         self.take_over_duties(member);
-        self.repair_after_break();
+        self.lose(member);
         self.fill_changed();
     }
 
@@ -74,10 +75,8 @@ impl Engine {
         let fresh = self.fresh_peer();
         let mono = self.now.mono;
         let mut dead = Vec::new();
-        for seen in members
-            .iter()
-            .filter(|seen| seen.member.node != self.config.me.node)
-        {
+        let me = self.config.me.node.clone();
+        for seen in members.iter().filter(|seen| seen.member.node != me) {
             let known = self.peers.get(&seen.member.node);
             // A working link knows the incarnation of its peer better than gossip, which may be late.
             if known.is_some_and(|peer| peer.link && peer.member != seen.member) {
@@ -89,6 +88,9 @@ impl Engine {
             let old = known
                 .map(|peer| peer.member.clone())
                 .filter(|old| *old != seen.member);
+            if let Some(old) = &old {
+                self.lose_if_there(old);
+            }
             let peer = self.peers.admit(&seen.member, fresh.clone());
             peer.clock = seen.clock;
             peer.zone.clone_from(&seen.zone);
@@ -145,7 +147,15 @@ impl Engine {
     fn member_gone(&mut self, member: &Member) {
         self.release_waits(member);
         self.take_over_duties(member);
-        self.repair_after_break();
+        self.lose(member);
+    }
+
+    /// A new incarnation is about to replace this one, with all that is known of its stream. If it was gone before, the others
+    /// have been asked about it already.
+    fn lose_if_there(&mut self, member: &Member) {
+        if !self.is_gone(member) {
+            self.lose(member);
+        }
     }
 
     /// Whether another incarnation has taken its place, it was forgotten, or neither link nor gossip has it.

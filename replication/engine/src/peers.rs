@@ -57,6 +57,10 @@ pub(super) struct Inbound {
     pub(super) head: u64,
     /// When this node last subscribed.
     pub(super) asked_at: Micros,
+    /// How often the stream has skipped changes.
+    pub(super) gaps: u64,
+    /// How many of these gaps a comparison with the peer has closed.
+    pub(super) closed: u64,
 }
 
 #[derive(Debug)]
@@ -189,6 +193,13 @@ impl Peer {
         let counts = |gap: &Gap| !gap.whole || self.phase.is_some();
         let gap = self.out.gap.filter(counts).map(|gap| gap.since);
         [self.out.lag_since, gap].into_iter().flatten().min()
+    }
+
+    /// How far this node has every change of its stream. `None` behind an open gap, and if its memory went back, because a
+    /// number then stands for two changes.
+    pub(super) fn complete_to(&self) -> Option<u64> {
+        let is_whole = self.inbound.closed == self.inbound.gaps && !self.fenced;
+        is_whole.then_some(self.inbound.applied)
     }
 
     /// Whether it has said that it serves.

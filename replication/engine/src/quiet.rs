@@ -41,6 +41,8 @@ impl Engine {
                 .iter()
                 .any(|peer| peer.repair_due || (peer.is_present() && !settled(peer)))
             || self.compares()
+            // Uses that only the views of a lost node's tickets know spread by digest rounds (rule 27).
+            || self.losses.members().next().is_some()
     }
 
     pub(super) fn watch_quiet(&mut self) {
@@ -58,11 +60,13 @@ impl Engine {
         }
     }
 
-    /// How far this node has applied all streams.
-    pub(super) fn position(&self) -> Position {
+    /// How far this node has applied all streams, also those of the members that it has just lost (rule 27).
+    pub fn position(&self) -> Position {
         let own = (self.config.me.clone(), self.stream.head());
         let present = self.peers.iter().filter(|peer| peer.is_present());
-        let others = present.map(|peer| (peer.member.clone(), peer.inbound.applied));
+        let lost = self.losses.members().filter(|lost| self.is_gone(lost));
+        let others = present.map(|peer| &peer.member).chain(lost);
+        let others = others.filter_map(|member| Some((member.clone(), self.applied_of(member)?)));
         let all = std::iter::once(own).chain(others);
         Position {
             vector: all.take(limits::MEMBERS_MAX).collect(),

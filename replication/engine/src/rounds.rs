@@ -1,8 +1,10 @@
 //! Digest rounds (rule 19): once a second this node asks a ready peer, chosen at random, for its digests, and
 //! goes down to the tickets that differ.
 //!
-//! Most differences are changes on their way, so the node looks at a ticket again two seconds later. If it
-//! still differs, it is repaired. It counts as a divergence if nothing explains it: both entries are
+//! Most differences are changes on their way. So the node waits for them before it goes down into a shard,
+//! and looks at a ticket again two seconds later. If it still differs, it is repaired.
+//!
+//! It counts as a divergence if nothing explains it: both entries are
 //! unchanged, each node has applied everything that the other had applied at the first look, the clocks
 //! agree, and neither node has seen a break, a death or a repair for a while.
 //!
@@ -55,7 +57,7 @@ struct Awaited {
 struct Look {
     way: Descent,
     began: Micros,
-    /// Absent if the work for this second is done and the round waits for the next one.
+    /// Absent while the round waits for changes on their way, or for the next second.
     awaited: Option<Awaited>,
     /// How far the peer had applied each stream: the highest of all answers.
     theirs: Vec<(Member, u64)>,
@@ -106,10 +108,17 @@ impl Engine {
             return;
         }
         self.look_again();
-        match self.rounds.look.take() {
-            Some(look) if look.awaited.is_none() => self.look_on(look),
-            Some(look) => self.rounds.look = Some(look),
-            None => self.look_at_someone(),
+        if self.rounds.look.is_some() {
+            self.round_on();
+        } else {
+            self.look_at_someone();
+        }
+    }
+
+    /// Continues a first look that waits for no answer.
+    pub(super) fn round_on(&mut self) {
+        if let Some(look) = self.rounds.look.take_if(|look| look.awaited.is_none()) {
+            self.look_on(look);
         }
     }
 
@@ -131,7 +140,7 @@ impl Engine {
         if let Some(peer) = fit.into_iter().nth(at) {
             let first = self.first_with(&peer);
             let look = Look {
-                way: Descent::new(peer, first, false),
+                way: Descent::patient(peer, first),
                 began: self.now.mono,
                 awaited: None,
                 theirs: Vec::new(),
@@ -178,13 +187,20 @@ impl Engine {
         furthest(&mut look.theirs, position.vector);
         // The answer does not fit the question, so the round ends.
         if self.descend(&mut look.way, told, &mut look.suspects) {
-            look.suspects.truncate(limits::DIGEST_KEYS_MAX);
             self.look_on(look);
         }
     }
 
     /// Continues as far as the limit for this second allows.
     fn look_on(&mut self, mut look: Look) {
+        if let Some(asked) = look.way.before_wait() {
+            return self.look_asks(look, asked);
+        }
+        if let Some(until) = self.settle(&mut look.way, &mut look.suspects) {
+            self.rounds.look = Some(look);
+            return self.timers.set(until, Timer::RoundOn);
+        }
+        look.suspects.truncate(limits::DIGEST_KEYS_MAX);
         if look.way.is_over() || look.suspects.len() >= limits::DIGEST_KEYS_MAX {
             return self.looked(look);
         }
@@ -247,6 +263,7 @@ impl Engine {
             if mine == *theirs || in_use || self.is_ending(&suspect.key, &peer) {
                 continue;
             }
+            stats::count(&self.stats.round_repairs);
             if unexplained && (mine, *theirs) == (suspect.mine, suspect.theirs) {
                 diverged.push(suspect.key);
             }

@@ -38,6 +38,12 @@ counters! {
     create_partial,
     /// Entries taken in by repair.
     repaired,
+    /// Comparisons that this node began.
+    comparisons,
+    /// Buckets whose tickets this node has listed for a peer.
+    buckets_listed,
+    /// Tickets that still differed at the second look of a digest round.
+    round_repairs,
     /// Digest rounds that finished their first look.
     rounds,
     /// Tickets that differed from those of a peer without an explanation. Must stay 0.

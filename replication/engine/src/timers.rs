@@ -24,12 +24,20 @@ pub(super) enum Timer {
     Find(u64),
     /// The time for an answer in a comparison is over.
     Compare(u64),
+    /// A comparison has waited for the changes on their way.
+    CompareOn(u64),
+    /// Peers were lost, and the others must be asked about them.
+    Inquire,
+    /// The time for an answer to that is over.
+    Inquiry(u64),
     /// The time for a donor to send a part of a shard is over.
     Part(u64),
     /// Heartbeats and clock.
     Housekeeping,
     /// Digest rounds.
     Round,
+    /// A digest round has waited for the changes on their way.
+    RoundOn,
     /// Tickets may have expired.
     Expiry,
     /// This peer may not have acknowledged a batch. With the last sequence of that batch.

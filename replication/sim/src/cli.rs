@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use clap::{Parser, Subcommand};
 
 use crate::fleet::{self, Bounds};
+use crate::plan::THIRTY_FROM;
 use crate::progress::{Progress, say, tell};
 use crate::report::{Sums, violation};
 use crate::run::{self, Outcome};
@@ -23,6 +24,7 @@ const ENOUGH: usize = 8;
 const EXAMPLES: &str = "Examples:
   castor-sim                        the known seeds, then others for four minutes
   castor-sim --seeds 1000           the known seeds, then seeds 0 to 999
+  castor-sim --thirty --seeds 100   100 seeds of thirty nodes
   castor-sim --seed 4711 --trace    one seed again, with its story in milliseconds
   castor-sim mutants                which seed finds which planted defect
   castor-sim year --state year.json a simulated year, to be interrupted and gone on with
@@ -39,6 +41,9 @@ struct Cli {
     /// Runs the known seeds, then this many others, however long it takes
     #[arg(long, value_name = "N", conflicts_with = "seed")]
     seeds: Option<u64>,
+    /// Runs clusters of thirty nodes, whose seeds begin at 30000000000, and leaves out the known seeds
+    #[arg(long, conflicts_with = "seed")]
+    thirty: bool,
     /// Runs one seed
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
@@ -154,7 +159,11 @@ fn play(cli: &Cli, seed: u64, story: Story) -> Outcome {
 }
 
 fn many(cli: &Cli, jobs: usize) -> ExitCode {
-    let known = seeds::known();
+    let (known, first) = if cli.thirty {
+        (Vec::new(), THIRTY_FROM)
+    } else {
+        (seeds::known(), 0)
+    };
     let minutes = cli.minutes.or(cli.seeds.is_none().then_some(4.0));
     let stop = AtomicBool::new(false);
     let bounds = Bounds {
@@ -170,7 +179,7 @@ fn many(cli: &Cli, jobs: usize) -> ExitCode {
         &bounds,
         |at| match at.checked_sub(total) {
             None => known.get(usize::try_from(at).ok()?).copied(),
-            Some(seed) => (seed < most).then_some(seed),
+            Some(seed) => (seed < most).then_some(first + seed),
         },
         |seed| fleet::guarded(seed, |seed| run::run(seed, Story::default())),
         |outcome| {

@@ -68,10 +68,12 @@ impl Fault {
     fn weight(self, flavour: Flavour) -> u64 {
         use Flavour::{
             Clocks, Codes, Contention, Cuts, Filling, Refresh, Restarts, Sites, Stops, Storms,
+            Thirty,
         };
         match (self, flavour) {
             (Self::LineCut | Self::SiteLoss, Sites) => 8,
             (Self::LineCut | Self::SiteLoss, _) => 0,
+            (Self::Crash, Thirty) => 30,
             (Self::Crash, Restarts) => 12,
             (Self::Drain, Restarts) => 3,
             (Self::Cut | Self::OneWayCut | Self::Partition, Cuts) => 6,

@@ -31,6 +31,8 @@ pub enum Flavour {
     Codes,
     /// Applications refresh their tokens, while answers get lost and nodes do not reach each other.
     Refresh,
+    /// Thirty nodes. Processes die while their last changes have reached only some of the others.
+    Thirty,
 }
 
 /// Everything that a seed determines before the run starts.
@@ -145,6 +147,9 @@ const CODES_AT: u64 = 12;
 /// The same for `Refresh`.
 const REFRESH_AT: u64 = 15;
 
+/// The seeds from this one on have the flavour `Thirty`. No simulated year gets so far.
+pub const THIRTY_FROM: u64 = 30_000_000_000;
+
 /// The flavours of the other seeds.
 const FLAVOURS: [Flavour; 8] = [
     Flavour::Mixed,
@@ -186,6 +191,44 @@ pub(crate) fn contended(at: u64) -> u64 {
 impl Plan {
     /// The plan of a seed. The same seed always has the same plan.
     pub fn of(seed: u64) -> Self {
+        if seed >= THIRTY_FROM {
+            Self::of_thirty(seed)
+        } else {
+            Self::of_few(seed)
+        }
+    }
+
+    /// Short and dense, because a second of thirty nodes costs as much as two minutes of three.
+    fn of_thirty(seed: u64) -> Self {
+        let mut random = Random::new(seed, "plan");
+        let size = 30;
+        let late = Weather {
+            delay: (1_000, 100_000),
+            ..CALM
+        };
+        Self {
+            seed,
+            size,
+            near: 0,
+            flavour: Flavour::Thirty,
+            length: 20_000 * MS,
+            operation_every: random.between(15, 30) * MS,
+            fault_every: random.between(1_000, 3_000) * MS,
+            weather: random.pick(&WEATHERS).unwrap_or(CALM),
+            bulk: None,
+            stream: random.once_in(2).then_some(late),
+            skew_ms: (0..size).map(|_| skew(&mut random)).collect(),
+            drift_ppm: (0..size).map(|_| drift(&mut random)).collect(),
+            limits: Limits {
+                ring_max: random.pick(&[64, 65_536]).unwrap_or(64),
+                batch_max: 2_048,
+                batch_bytes: 256 << 10,
+                ..Limits::draw(&mut random).for_votes()
+            },
+        }
+    }
+
+    fn of_few(seed: u64) -> Self {
         let mut random = Random::new(seed, "plan");
         let contention = seed % PLACES == CONTENTION_AT;
         let sites = seed % (2 * PLACES) == SITES_AT;
@@ -236,8 +279,6 @@ impl Plan {
             flavour = Flavour::Refresh;
             limits = limits.for_votes();
         }
-        let skew = |random: &mut Random| random.below(201) as i64 - 100;
-        let drift = |random: &mut Random| random.below(1_001) as i64 - 500;
         Self {
             seed,
             size,
@@ -254,4 +295,12 @@ impl Plan {
             limits,
         }
     }
+}
+
+fn skew(random: &mut Random) -> i64 {
+    random.below(201) as i64 - 100
+}
+
+fn drift(random: &mut Random) -> i64 {
+    random.below(1_001) as i64 - 500
 }

@@ -39,6 +39,10 @@ pub struct Sums {
     pub faults: BTreeMap<&'static str, u64>,
     /// The longest time to heal, microseconds.
     pub healed_after: u64,
+    /// Comparisons that nodes began.
+    pub comparisons: u64,
+    /// Tickets that digest rounds had to repair.
+    pub round_repairs: u64,
     /// The seeds that broke an invariant.
     pub violations: Vec<Outcome>,
 }
@@ -50,6 +54,8 @@ impl Sums {
         self.time += outcome.time;
         self.operations += outcome.operations;
         self.granted += outcome.granted;
+        self.comparisons += outcome.comparisons;
+        self.round_repairs += outcome.round_repairs;
         for (fault, times) in &outcome.faults {
             *self.faults.entry(fault.name()).or_default() += times;
         }
@@ -102,6 +108,10 @@ impl Sums {
             self.healed_after as f64 / 1e6,
             HEALS_WITHIN / 1_000_000
         ));
+        lines.push(format!(
+            "{} comparisons; digest rounds still had to repair {} tickets",
+            self.comparisons, self.round_repairs
+        ));
         if !self.counts() {
             lines.push("too little happened for these days to count".into());
         }
@@ -137,6 +147,8 @@ impl Sums {
             "granted": self.granted,
             "faults": self.faults,
             "healed_after_ms": self.healed_after / 1_000,
+            "comparisons": self.comparisons,
+            "round_repairs": self.round_repairs,
             "counts": self.counts(),
             "violations": violations,
         })

@@ -1,6 +1,7 @@
 //! Runs one seed: first a phase full of faults, then all faults end and the cluster must heal.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 
 use castor_engine::Event;
 
@@ -35,6 +36,10 @@ pub struct Outcome {
     pub faults: BTreeMap<Fault, u64>,
     /// Time from the end of all faults until all nodes agreed, microseconds.
     pub healed_after: u64,
+    /// Comparisons that nodes began.
+    pub comparisons: u64,
+    /// Tickets that digest rounds had to repair.
+    pub round_repairs: u64,
     /// The violation that ended the run.
     pub violation: Option<Violation>,
     /// The first violation of each invariant, in the order in which they were broken.
@@ -100,6 +105,10 @@ pub fn play(plan: &Plan, story: Story, until: Until) -> Outcome {
     outcome.operations = run.people.ledger.operations;
     outcome.granted = run.people.ledger.granted;
     outcome.faults = std::mem::take(&mut run.nemesis.done);
+    for stats in &run.world.stats {
+        outcome.comparisons += stats.comparisons.load(Relaxed);
+        outcome.round_repairs += stats.round_repairs.load(Relaxed);
+    }
     outcome.hash = run.world.story.hash();
     outcome.violation = run.violation;
     outcome.broken = run.broken;

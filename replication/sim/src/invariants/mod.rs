@@ -9,6 +9,7 @@ mod idle;
 mod lag;
 mod no_resurrection;
 mod nothing_lost;
+mod places;
 mod refresh_tokens;
 mod single_use;
 mod stamps;
@@ -55,7 +56,7 @@ pub trait Invariant {
 }
 
 /// The names of all invariants.
-pub const NAMES: [&str; 10] = [
+pub const NAMES: [&str; 11] = [
     "single_use",
     "code_once",
     "no_resurrection",
@@ -65,6 +66,7 @@ pub const NAMES: [&str; 10] = [
     "bounded_memory",
     "stamps",
     "lag",
+    "places",
     "refresh_tokens",
 ];
 
@@ -80,6 +82,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Invariant>> {
         Box::new(bounded_memory::BoundedMemory::new(plan)),
         Box::new(stamps::Stamps::default()),
         Box::new(lag::Lag::new(plan)),
+        Box::new(places::Places),
         Box::new(refresh_tokens::RefreshTokens),
     ]
 }

@@ -55,6 +55,7 @@ impl World {
         config.step_ms = self.step_ms;
         config.repeated_ms = self.repeated_ms;
         let stats = Arc::new(Stats::default());
+        self.stats.push(Arc::clone(&stats));
         let keys = TicketKeys {
             key_id: 1,
             check: [1; 32],
@@ -96,6 +97,11 @@ impl World {
             self.regossip(1_500 * MS);
             self.disturb_node(i, self.now);
         }
+    }
+
+    /// Gossip tells a node at once who is alive.
+    pub fn notice(&mut self, at: usize) {
+        self.gossip(at, false);
     }
 
     /// Stops a process for a while, like SIGSTOP. Its clock goes on.

@@ -13,9 +13,12 @@ mod story;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::sync::Arc;
 
-use castor_engine::{Command, Config, Event, Input, Now, Reply};
+use castor_engine::{Command, Config, Event, Input, Now, Reply, Stats};
+use castor_proto::delta::Entry;
 use castor_proto::ids::{Member, NodeName, ZoneName};
+use castor_proto::limits::VIEW_MAX;
 use castor_proto::message::PeerMessage;
 use castor_proto::version::{self, WireVersion};
 
@@ -172,7 +175,11 @@ pub struct World {
     pub delivered: u64,
     /// Delivered messages, while `watched`.
     pub seen: Vec<Seen>,
-    /// Whether `seen` and `subscriptions` are filled.
+    /// The changes that each process has sent in its stream, by their number, while `watched`.
+    pub streams: BTreeMap<Life, BTreeMap<u64, Entry>>,
+    /// The counters of every process so far.
+    pub stats: Vec<Arc<Stats>>,
+    /// Whether `seen`, `streams` and `subscriptions` are filled.
     pub watched: bool,
     /// What to record about the run.
     pub story: Story,
@@ -224,7 +231,7 @@ impl World {
             drift_ppm: vec![0; size],
             wire: vec![version::CURRENT; size],
             zones: vec![None; size],
-            voters: vec![(0..size).map(Self::name).collect(); size],
+            voters: vec![(0..size.min(VIEW_MAX)).map(Self::name).collect(); size],
             step_ms: 30_000,
             repeated_ms: 60_000,
             unmet: None,
@@ -232,6 +239,8 @@ impl World {
             subscriptions: Vec::new(),
             delivered: 0,
             seen: Vec::new(),
+            streams: BTreeMap::new(),
+            stats: Vec::new(),
             watched: false,
             story: Story::default(),
             tune: Box::new(tune),

@@ -88,6 +88,7 @@ impl World {
 
     pub(super) fn post(&mut self, from: usize, to: &Member, message: PeerMessage) {
         self.witness_start(from, to, &message);
+        self.witness_changes(from, &message);
         let is_there = |node: &Option<super::Node>| node.as_ref().is_some_and(|n| n.member == *to);
         let Some(index) = self.nodes.iter().position(is_there) else {
             return;
@@ -194,6 +195,17 @@ impl World {
         {
             let next = Some(*next).filter(|_| *nonce != 0);
             self.seen.push(Seen::Started { origin, peer, next });
+        }
+    }
+
+    fn witness_changes(&mut self, from: usize, message: &PeerMessage) {
+        if let (true, PeerMessage::Deltas { first, entries, .. }) = (self.watched, message)
+            && let Some(origin) = &self.nodes[from]
+        {
+            let stream = self.streams.entry(origin.life).or_default();
+            for (seq, change) in (*first..).zip(entries.iter()) {
+                stream.entry(seq).or_insert_with(|| change.clone());
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! One simulated process: the production engine with its store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use castor_engine::{
@@ -32,6 +33,8 @@ pub struct Node {
     pub made: Vec<(u64, u64)>,
     /// Time of its latest input, by its own clock.
     pub handled: u64,
+    /// The number of its latest question for digests to each peer.
+    pub questions: BTreeMap<Member, u64>,
     /// Who decides about one-time codes, as its configuration says.
     pub voters: Vec<NodeName>,
     /// The newest wire version that it speaks.
@@ -59,6 +62,7 @@ impl Node {
             started: 0,
             made: Vec::new(),
             handled: 0,
+            questions: BTreeMap::new(),
             voters: Vec::new(),
             wire: version::CURRENT,
             clock: None,
@@ -75,7 +79,12 @@ impl Node {
         self.engine.handle(clock, input);
         while let Some(output) = self.engine.poll() {
             match output {
-                Output::Send(to, message) => self.mail.push((to, message)),
+                Output::Send(to, message) => {
+                    if let PeerMessage::RoundRequest { rpc, .. } = message {
+                        self.questions.insert(to.clone(), rpc);
+                    }
+                    self.mail.push((to, message));
+                }
                 Output::Reply(number, reply) => self.answers.push((number, reply)),
                 Output::Event(event) => self.events.push(event),
             }

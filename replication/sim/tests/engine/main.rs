@@ -18,6 +18,7 @@ mod failures;
 mod fill;
 mod limits;
 mod logout;
+mod losses;
 mod mixed;
 mod refresh;
 mod rounds;

@@ -294,3 +294,48 @@ fn what_ends_leads_no_round_astray() {
         }
     }
 }
+
+/// With more nodes than a view has, some uses are on their way at every moment.
+#[test]
+fn rounds_do_not_go_down_for_changes_on_their_way_and_still_find_a_difference() {
+    let listed = |world: &World| -> u64 {
+        let nodes = world.running();
+        nodes
+            .map(|(_, node)| node.stats.buckets_listed.load(Relaxed))
+            .sum()
+    };
+    let mut world = World::new(9, 1);
+    let sessions: Vec<_> = (0..500).map(|i| world.sign_in(i % 9)).collect();
+    let mut turns = sessions.iter().cycle().zip(0..);
+    let mut work = |world: &mut World, seconds: usize| {
+        for (session, turn) in turns.by_ref().take(100 * seconds) {
+            world.issue(turn % 9, *session);
+            world.run_for(10 * MS);
+        }
+    };
+    world.run_for(2 * SECOND);
+    let before = listed(&world);
+    work(&mut world, 10);
+    assert_eq!(listed(&world), before);
+    // Eight sessions are used at all nodes at once, so their changes come in any order.
+    for turn in 0..1_000 {
+        world.issue(turn % 9, sessions[turn % 8]);
+        world.run_for(10 * MS);
+    }
+    let chased = listed(&world) - before;
+    assert!(chased < 20, "{chased} buckets in 90 rounds");
+
+    let mut ended = world.node(0).store.entry(&sessions[0]).unwrap();
+    ended.key.0[5] ^= 1;
+    ended.body = None;
+    ended.destroyed = Some(DestroyReason::Logout);
+    let key = ended.key;
+    let message = PeerMessage::Entries {
+        rpc: 1,
+        entries: vec![ended],
+        covered: 0,
+    };
+    world.input(1, Input::Message(world.node(0).member.clone(), message));
+    work(&mut world, 20);
+    assert!((0..9).all(|i| world.node(i).store.is_destroyed(&key)));
+}
