@@ -125,6 +125,14 @@ pub struct Member {
     pub round_trip_seconds: Option<Option<f64>>,
 }
 
+impl Member {
+    /// Sorts names as people count: `cas2` comes before `cas10`.
+    pub fn order(&self) -> (&str, usize, &str) {
+        let stem = self.node.trim_end_matches(|c: char| c.is_ascii_digit());
+        (stem, self.node.len(), &self.node)
+    }
+}
+
 /// The status at the socket of the help desk, and what every status begins with.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

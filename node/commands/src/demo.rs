@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use anyhow::bail;
+use castor_proto::limits::NODES_MAX;
 
 /// A cluster on this machine to try things with.
 #[derive(Debug, Clone, clap::Args)]
@@ -18,8 +19,8 @@ use anyhow::bail;
                   the same DIR keeps keys, ports and names; remove DIR to start afresh."
 )]
 pub struct DemoArgs {
-    /// Nodes to start; three at the first run, later as many as before
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
+    /// Nodes to start, at most 30; three at the first run, later as many as before
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     pub nodes: Option<u8>,
     /// Folder for everything the demo makes
     #[arg(long, value_name = "DIR", default_value = "castor-demo")]
@@ -175,6 +176,7 @@ mod tests {
     #[test]
     fn contradictions_are_found_before_anything_is_written() {
         assert_eq!(check(&[]), Ok(()));
+        assert_eq!(check(&["--nodes", "30"]), Ok(()));
         assert_eq!(check(&["--set", "tickets.st.life=20s"]), Ok(()));
         assert_eq!(
             check(&["--listen", "0.0.0.0", "--host", "sso.example.org"]),
@@ -186,6 +188,7 @@ mod tests {
             (&["--listen", "0.0.0.0"], "--host"),
             (&["--host", "https://x"], "without port or scheme"),
             (&["--nodes", "0"], "0"),
+            (&["--nodes", "31"], "1..=30"),
             (&["--listen", "localhost"], "localhost"),
         ] {
             let error = check(arguments).unwrap_err();

@@ -1,11 +1,18 @@
 //! `castor status`: shows the node and what it knows of its cluster.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
 use super::client::{Client, NodeArgs, read_answer};
 use super::table::{self, Column, cell, harmless};
 use super::{Done, Failure, print, print_json};
 use castor_api::status::{Bootstrap, BriefStatus, Member, Status};
+
+/// A table of more peers gets a summary.
+const AT_A_GLANCE: usize = 8;
+/// From this lag on the summary names a peer, seconds. Changes take a third of a second at most while nothing is wrong.
+const BEHIND: f64 = 1.0;
 
 /// Shows this node and its cluster; exits with 3 if not all members are ready.
 #[derive(Debug, Args)]
@@ -142,7 +149,36 @@ fn members(members: &[Member]) -> String {
     if members.iter().any(|one| matches!(one.zone, Some(Some(_)))) {
         columns.insert(1, ("ZONE", |one| cell(&one.zone)));
     }
-    table::of(&columns, members)
+    let mut members = members.to_vec();
+    members.sort_by(|a, b| a.order().cmp(&b.order()));
+    let mut out = table::of(&columns, &members);
+    if members.len() > AT_A_GLANCE {
+        out.push_str(&summary(&members));
+    }
+    out
+}
+
+/// How many peers are ready, and which are not. It stands below the table, whose top may have left the screen.
+fn summary(members: &[Member]) -> String {
+    let mut others: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for one in members {
+        let what = match one.state.as_str() {
+            "ready" if one.link == Some(false) => "no link",
+            "ready" if one.lag_seconds.is_some_and(|lag| lag >= BEHIND) => "behind",
+            "ready" => continue,
+            other => other,
+        };
+        others.entry(what).or_default().push(&one.node);
+    }
+    let well = members.len() - others.values().map(Vec::len).sum::<usize>();
+    let mut out = format!(
+        "\n{well} of {} peers are ready and up to date\n",
+        members.len()
+    );
+    for (what, nodes) in others {
+        out.push_str(&format!("{what}: {}\n", nodes.join(", ")));
+    }
+    out
 }
 
 #[cfg(test)]
@@ -160,6 +196,27 @@ mod tests {
         let of = |seconds: Value| shown(&json!({ "votes_on_codes_in_seconds": seconds }));
         assert!(of(42.into()).contains("\nvotes on one-time codes in 42 s\n"));
         assert!(!of(0.into()).contains("votes") && !of(Value::Null).contains("votes"));
+    }
+
+    #[test]
+    fn many_peers_stand_in_the_order_of_their_numbers_above_a_summary() {
+        let peer = |number: usize| {
+            json!({
+                "node": format!("cas{number}"),
+                "state": if number.is_multiple_of(14) { "dead" } else { "ready" },
+                "link": number != 3,
+                "lag_seconds": if number == 20 { 4.0 } else { 0.2 },
+            })
+        };
+        let of =
+            |last| shown(&json!({ "members": (2..=last).rev().map(peer).collect::<Vec<_>>() }));
+        let shown = of(30);
+        let names = shown.lines().filter_map(|line| line.strip_prefix("cas"));
+        let numbers = names.map(|rest| rest.split(' ').next().unwrap().parse::<usize>().unwrap());
+        assert!(numbers.eq(2..=30), "{shown}");
+        let summary = "\n25 of 29 peers are ready and up to date\nbehind: cas20\ndead: cas14, cas28\nno link: cas3\n";
+        assert!(shown.ends_with(summary), "{shown}");
+        assert!(!of(9).contains("peers"));
     }
 
     #[test]

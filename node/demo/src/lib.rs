@@ -158,7 +158,7 @@ impl DemoFolder {
         cluster_json::remove(&dir);
         let (clock, rng) = (Clock::system(), Rng::system());
         let state = State::load_or_create(&dir, args.nodes, args.is_local(), &rng)?;
-        let count = args.nodes.map_or(state.nodes.len(), usize::from);
+        let count = state.started;
         let all: Vec<NodeFiles> = state
             .nodes
             .iter()

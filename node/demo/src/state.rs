@@ -3,7 +3,7 @@
 //! The file is also the mark of a folder made by the demo: `--fill` works nowhere else.
 //!
 //! Promises: written atomically; a second run keeps everything; a folder with other things in it is
-//! refused. Does not: remember arguments.
+//! refused. Does not: remember other arguments than the number of nodes.
 
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -32,6 +32,10 @@ const APP_PORTS: [u16; 2] = [8481, 8482];
 const SAML_APP_PORT: u16 = 8483;
 const OIDC_APP_PORT: u16 = 8484;
 const NODE_PORT: u16 = 8501;
+/// So many nodes have a port of one kind in a row, then come the two other kinds, and then as many further nodes.
+const PORTS_IN_A_ROW: u16 = 20;
+/// Nodes at the first run.
+const NODES_FIRST: usize = 3;
 
 /// What is remembered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +58,9 @@ pub(super) struct State {
     pub(super) oidc_app_port: u16,
     /// The nodes, in order; a run may use fewer.
     pub(super) nodes: Vec<NodeState>,
+    /// How many of them the latest run has started; 0 in folders of demos that did not say so.
+    #[serde(default)]
+    pub(super) started: usize,
     /// Whether all of it was ever up: from then on people know the ports.
     #[serde(default = "was_up")]
     up: bool,
@@ -104,6 +111,7 @@ impl State {
                     saml_app_port: 0,
                     oidc_app_port: 0,
                     nodes: Vec::new(),
+                    started: 0,
                     up: false,
                 }
             }
@@ -122,8 +130,13 @@ impl State {
         if state.oidc_app_port == 0 {
             state.oidc_app_port = ports.tcp(OIDC_APP_PORT)?;
         }
-        let wanted = nodes.map_or(state.nodes.len().max(3), usize::from);
-        while state.nodes.len() < wanted {
+        state.started = match (nodes, state.started, state.nodes.len()) {
+            (Some(wanted), ..) => usize::from(wanted),
+            (None, 0, 0) => NODES_FIRST,
+            (None, 0, known) => known,
+            (None, before, known) => before.min(known),
+        };
+        while state.nodes.len() < state.started {
             let node = ports.node(state.nodes.len() + 1)?;
             state.nodes.push(node);
         }
@@ -299,12 +312,14 @@ struct Ports {
 
 impl Ports {
     fn node(&mut self, number: usize) -> anyhow::Result<NodeState> {
-        let first = NODE_PORT + u16::try_from(number).unwrap_or(0) - 1;
+        let index = u16::try_from(number - 1).unwrap_or(0);
+        let first =
+            NODE_PORT + index / PORTS_IN_A_ROW * 3 * PORTS_IN_A_ROW + index % PORTS_IN_A_ROW;
         Ok(NodeState {
             name: format!("node{number}"),
             http_port: self.tcp(first)?,
-            ops_port: self.tcp(first + 20)?,
-            cluster_port: self.udp(first + 40)?,
+            ops_port: self.tcp(first + PORTS_IN_A_ROW)?,
+            cluster_port: self.udp(first + 2 * PORTS_IN_A_ROW)?,
         })
     }
 
@@ -370,6 +385,17 @@ mod tests {
         ports.sort_unstable();
         ports.dedup();
         assert_eq!(ports.len(), 5 + 5 * 3, "no port is given twice");
+    }
+
+    #[test]
+    fn a_later_run_starts_as_many_nodes_as_the_one_before() {
+        let _alone = alone();
+        let dir = tempfile::tempdir().unwrap();
+        for count in [1, 30, 2] {
+            load(dir.path(), Some(count), true).unwrap();
+            let again = load(dir.path(), None, true).unwrap();
+            assert_eq!(again.started, usize::from(count));
+        }
     }
 
     #[test]

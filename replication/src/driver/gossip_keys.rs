@@ -8,7 +8,7 @@ use castor_proto::version::CURRENT;
 use crate::engine::{Dating, HostClock, Upgrade};
 
 const KEY_MAX: usize = 64;
-const VALUE_MAX: usize = 1 << 10;
+pub(super) const VALUE_MAX: usize = 1 << 10;
 pub(super) const KEY_INCARNATION: &str = "incarnation";
 pub(super) const KEY_PHASE: &str = "phase";
 pub(super) const KEY_WIRE: &str = "wire";

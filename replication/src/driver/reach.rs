@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::board::{Notes, of_part};
 use super::clock;
+use super::gossip_keys::VALUE_MAX;
 use super::shared::Shared;
 
 /// The part of the program that writes these notes.
@@ -32,7 +33,7 @@ pub struct Reach {
 impl Reach {
     /// Finds it among the notes of a node.
     pub fn find(notes: &Notes) -> Option<Self> {
-        let (_, text) = of_part(notes, PART).next()?;
+        let text: String = of_part(notes, PART).map(|(_, text)| text).collect();
         let (keys, links) = text.split_once('\n')?;
         let links = links.split_terminator(' ').map(|link| {
             let (node, size) = link.split_once('=')?;
@@ -45,13 +46,21 @@ impl Reach {
         })
     }
 
+    /// One note, or several if the links outgrow a value of gossip (rule 28). Older releases read only the first.
     fn notes(&self) -> Notes {
-        let links = self.links.iter();
-        let links: Vec<String> = links.map(|(node, size)| format!("{node}={size}")).collect();
-        Notes::from([(
-            "now".to_owned(),
-            format!("{}\n{}", self.keys, links.join(" ")),
-        )])
+        let mut texts = Vec::new();
+        let mut text = format!("{}\n", self.keys);
+        for (node, size) in &self.links {
+            let link = format!("{node}={size} ");
+            if text.len() + link.len() > VALUE_MAX {
+                texts.push(std::mem::take(&mut text));
+            }
+            text.push_str(&link);
+        }
+        texts.push(text);
+        let names = (2..).map(|number| format!("now{number}"));
+        let names = std::iter::once("now".to_owned()).chain(names);
+        names.zip(texts).collect()
     }
 }
 
@@ -65,7 +74,7 @@ pub(super) async fn run(shared: &Shared) {
             keys: keys_of(&shared.ring.load()),
             links: links.look(shared),
         };
-        // With more links than gossip can carry, the last ones that it could stay.
+        // Cannot fail: each note fits.
         let _ = shared.config.board.publish(PART, &reach.notes());
     }
 }
@@ -111,6 +120,9 @@ impl Links {
 
 #[cfg(test)]
 mod tests {
+    use castor_proto::limits::MEMBERS_MAX;
+
+    use super::super::board::Board;
     use super::*;
 
     fn notes_with(text: &str) -> Notes {
@@ -119,20 +131,18 @@ mod tests {
 
     #[test]
     fn it_is_read_as_it_was_told() {
-        let name = |number: usize| format!("{number}{}", "n".repeat(31));
-        let most = Reach {
+        let name = |number: usize| format!("{number:n>32}");
+        let with = |peers: usize| Reach {
             keys: "0123abcd 0123abcd".to_owned(),
-            links: (0..8).map(|number| (name(number), 6_000)).collect(),
+            links: (0..peers).map(|number| (name(number), 65_535)).collect(),
         };
-        for reach in [most, Reach::default()] {
-            let [text] = reach
-                .notes()
-                .into_values()
-                .collect::<Vec<_>>()
-                .try_into()
-                .unwrap();
-            assert_eq!(Reach::find(&notes_with(&text)), Some(reach));
+        let board = Board::default();
+        for reach in [with(MEMBERS_MAX - 1), with(8), Reach::default()] {
+            board.publish(PART, &reach.notes()).unwrap();
+            assert_eq!(Reach::find(&board.own().borrow()), Some(reach));
         }
+        let older = notes_with("0123abcd 0123abcd\ncas2=0 cas3=1452");
+        assert_eq!(Reach::find(&older).unwrap().links.len(), 2);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //!
 //! The asked node knows what every node says of itself and of its links, so that each pair is judged from both ends.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Finding, Outcome, finding};
@@ -12,6 +13,10 @@ use crate::status::Status;
 const OFFSET: f64 = 2.0;
 /// Most stored definitions that one finding names.
 const HIDDEN_MAX: usize = 5;
+/// Most findings of one kind about pairs of nodes: three nodes have six directions.
+const PAIRS_MAX: usize = 6;
+/// How many nodes a sentence names, if there are many.
+const NAMES_MAX: usize = 5;
 /// A voter that has started votes after no more than this, in seconds.
 const STARTING: u64 = 70;
 /// QUIC works with no less than this, in bytes.
@@ -102,11 +107,40 @@ pub(super) fn links(picture: &Picture) -> Outcome {
                 let says = format!("Both nodes run, but {}.", missing.join(", and "));
                 let remedy = "Open the cluster port, 8445/udp, between them in both directions, and look for `no link to peer` \
                               in their logs.";
-                findings.push(finding("no-link", says, remedy));
+                findings.push(([*one, *other], finding("no-link", says, remedy)));
             }
         }
     }
-    Outcome::of(findings)
+    of_pairs(findings)
+}
+
+/// Findings about two nodes each. Thirty nodes are 435 pairs, so many findings become one, which names the node that most have in
+/// common.
+fn of_pairs(mut findings: Vec<([&str; 2], Finding)>) -> Outcome {
+    if findings.len() > PAIRS_MAX {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for node in findings.iter().flat_map(|(pair, _)| pair) {
+            *counts.entry(node).or_default() += 1;
+        }
+        let all = findings.len();
+        findings.truncate(1);
+        let most = counts.iter().max_by_key(|(_, count)| **count);
+        if let (Some((node, count)), Some((_, first))) = (most, findings.first_mut()) {
+            let nodes = counts.len();
+            first.says += &format!(
+                " There are {all} such cases among {nodes} nodes; {node} is part of {count}."
+            );
+        }
+    }
+    Outcome::of(findings.into_iter().map(|(_, one)| one).collect())
+}
+
+/// Names in a sentence; of many, only the first ones.
+fn listed(nodes: &[impl Borrow<str>]) -> String {
+    match nodes.split_at_checked(NAMES_MAX) {
+        Some((first, more @ [_, _, ..])) => format!("{} and {} more", first.join(", "), more.len()),
+        _ => nodes.join(" and "),
+    }
 }
 
 /// Whether datagrams of a usual size pass between the nodes, in both directions.
@@ -123,7 +157,8 @@ pub(super) fn datagrams(picture: &Picture) -> Outcome {
                 );
                 let remedy = "Let the network between them carry packets of at least 1,280 bytes, better 1,500: look at the \
                               MTU of tunnels and at filters for ICMP.";
-                findings.push(finding("small-datagrams", says, remedy));
+                let pair = [from.as_str(), to.as_str()];
+                findings.push((pair, finding("small-datagrams", says, remedy)));
             }
         }
     }
@@ -135,7 +170,7 @@ pub(super) fn datagrams(picture: &Picture) -> Outcome {
                 .to_owned(),
         ),
     };
-    Outcome::of(findings).but(untested)
+    of_pairs(findings).but(untested)
 }
 
 /// Whether the clocks of all hosts agree.
@@ -179,7 +214,7 @@ fn disagreeing(offsets: &[(f64, &str)]) -> Outcome {
         "clock-offset",
         format!(
             "The clocks of {} differ by {most:.1} s, and no majority shows which one is right.",
-            nodes.join(" and ")
+            listed(&nodes)
         ),
         "Run `timedatectl` on all of them, and start systemd-timesyncd or chrony where it is missing. Until then one-time codes may \
          be refused.",
@@ -210,7 +245,7 @@ pub(super) fn keys(picture: &Picture) -> Outcome {
     let current = |keys: &str| keys.split(' ').next().unwrap_or_default().to_owned();
     let shown: Vec<String> = groups
         .iter()
-        .map(|(keys, nodes)| format!("{} (current key {})", nodes.join(" and "), current(keys)))
+        .map(|(keys, nodes)| format!("{} (current key {})", listed(nodes), current(keys)))
         .collect();
     Outcome::bad(
         "keys-differ",
@@ -229,7 +264,7 @@ pub(super) fn versions(picture: &Picture) -> Outcome {
     if groups.len() > 1 {
         let shown: Vec<String> = groups
             .iter()
-            .map(|(release, nodes)| format!("{} on {}", release, nodes.join(" and ")))
+            .map(|(release, nodes)| format!("{} on {}", release, listed(nodes)))
             .collect();
         return Outcome::bad(
             "versions-differ",
@@ -293,7 +328,7 @@ pub(super) fn alike(picture: &Picture) -> Outcome {
                 "Copy the right file to `authn.file.path` of all nodes.",
             ),
         };
-        let nodes = difference.nodes.join(" and ");
+        let nodes = listed(&difference.nodes);
         let place = match (difference.what, names.as_slice()) {
             (What::Users, _) => String::new(),
             (_, []) => format!(", with something that {asked} lacks"),
@@ -311,12 +346,12 @@ pub(super) fn alike(picture: &Picture) -> Outcome {
 
 /// A node that was added or replaced often lacks what somebody has written on the others.
 fn lacking(picture: &Picture, one: &Lacking) -> Finding {
-    let without = one.without.join(" and ");
+    let without = listed(&one.without);
     let are_all = one.without.len() + one.with.len() == picture.nodes.len();
     let with = match one.with.as_slice() {
         [_, _, ..] if are_all => "the others have".to_owned(),
         [only] => format!("{only} has"),
-        several => format!("{} have", several.join(" and ")),
+        several => format!("{} have", listed(several)),
     };
     let have = if one.without.len() == 1 {
         "has"
@@ -337,7 +372,7 @@ pub(super) fn documents(picture: &Picture) -> Outcome {
     if !picture.behind.is_empty() {
         let says = format!(
             "{} and {asked} have different stored definitions or settings for longer than a change needs.",
-            picture.behind.join(" and ")
+            listed(&picture.behind)
         );
         let remedy =
             "Look for `documents` in the logs of these nodes: a disk may be full or read-only.";

@@ -13,7 +13,7 @@ use super::interval::Interval;
 use super::lines::Line;
 use castor_ops::audit::Action;
 
-/// Most nodes that are counted separately; a cluster has nine at most, but nodes get new names over
+/// Most nodes that are counted separately; a cluster has thirty at most, but nodes get new names over
 /// the years.
 const NODES_MAX: usize = 64;
 /// Names of unknown actions that are kept.

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use castor_proto::ids::{NodeName, ZoneName};
+use castor_proto::limits::NODES_MAX;
 use toml::{Table, Value};
 
 use super::secrets::{self, Identity};
@@ -16,8 +17,6 @@ use castor_ops::server::tls;
 
 /// The text that `castor setup plan` prints.
 pub(super) const EXAMPLE: &str = include_str!("plan.toml");
-/// Most nodes of a cluster.
-const NODES_MAX: usize = 9;
 /// Names of other things in the folder of the setup.
 const TAKEN: [&str; 4] = ["authority", "keyring", "proxy", "services"];
 
@@ -359,6 +358,16 @@ mod tests {
         assert!(plan.front.is_none());
         assert_eq!(authority("https://[fd00::1]:8443/cas"), ("[fd00::1]", 8443));
         assert_eq!(authority("https://[fd00::1]/cas"), ("[fd00::1]", 443));
+    }
+
+    #[test]
+    fn a_plan_has_at_most_thirty_nodes() {
+        let with = |last: usize| {
+            let more = (4..=last).map(|number| format!("cas{number} = \"10.0.1.{number}\"\n"));
+            read(&format!("{EXAMPLE}{}", more.collect::<String>()))
+        };
+        assert_eq!(with(30).unwrap().nodes.len(), 30);
+        assert!(with(31).unwrap_err().contains("a cluster has 1 to 30"));
     }
 
     #[test]

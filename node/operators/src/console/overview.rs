@@ -126,7 +126,7 @@ fn nodes(picture: &Picture) -> Vec<Value> {
         ..status.own()
     };
     let mut all: Vec<&Member> = status.members.iter().chain([&own]).collect();
-    all.sort_by_key(|node| &node.node);
+    all.sort_by_key(|node| node.order());
     let rows = all.into_iter().map(|node| {
         let is_asked = node.is_self == Some(true);
         let own = status.version.as_deref().filter(|_| is_asked);

@@ -295,3 +295,31 @@ fn applications_with_openid_connect_need_an_address_and_a_key() {
     let says = only(judged(true, false), "openid-connect");
     assert!(says.contains("http.public_url"), "{says}");
 }
+
+#[test]
+fn what_concerns_many_of_thirty_nodes_is_one_short_finding() {
+    let names: Vec<String> = (1..=30).map(|number| format!("cas{number}")).collect();
+    let mut picture = good();
+    picture.status.members = names[1..].iter().map(|name| member(name, 0.0)).collect();
+    for name in &names {
+        let linked = |other: &&String| *other != name && *other != "cas7" && name != "cas7";
+        let links = names.iter().filter(linked);
+        let said = Said {
+            keys: format!("0000000a {}", name == "cas9"),
+            links: links.map(|other| (other.clone(), 1_200)).collect(),
+            about: None,
+        };
+        picture.nodes.insert(name.clone(), said);
+    }
+    let says = only(links(&picture), "no-link");
+    assert!(
+        says.ends_with("29 such cases among 30 nodes; cas7 is part of 29."),
+        "{says}"
+    );
+    assert!(only(datagrams(&picture), "small-datagrams").contains("812 such cases"));
+    let says = only(keys(&picture), "keys-differ");
+    assert!(
+        says.contains(" and 24 more (") && says.contains(", cas9 ("),
+        "{says}"
+    );
+}
