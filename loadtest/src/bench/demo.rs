@@ -87,9 +87,7 @@ impl Demo {
     /// # Errors
     /// When its file cannot be used.
     pub fn lab(&self, stop: &Stop) -> anyhow::Result<Lab> {
-        let mut lab = Lab::of(Cluster::read(&self.cluster())?, TIMEOUT, SERVICE, SERVICES)?;
-        lab.stop = stop.clone();
-        Ok(lab)
+        lab_of(Cluster::read(&self.cluster())?, stop)
     }
 
     /// Configuration of its nginx.
@@ -102,6 +100,13 @@ impl Demo {
         signal(&self.child, Signal::TERM);
         let _ = tokio::time::timeout(END, self.child.wait()).await;
     }
+}
+
+/// What a bench needs to visit a cluster that it has started; `stop` ends the run.
+pub(super) fn lab_of(cluster: Cluster, stop: &Stop) -> anyhow::Result<Lab> {
+    let mut lab = Lab::of(cluster, TIMEOUT, SERVICE, SERVICES)?;
+    lab.stop = stop.clone();
+    Ok(lab)
 }
 
 impl Drop for Demo {

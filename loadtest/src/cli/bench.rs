@@ -55,7 +55,7 @@ pub(super) enum Bench {
     Tokens(TokensArgs),
     /// Start clusters of several sizes on this machine and compare what a ticket costs
     #[command(
-        after_help = "Examples:\n  castor-loadtest bench growth --castor target/release/castor\n  castor-loadtest bench growth --nodes 1,3 --rate 500 --time 10 \\\n      --json growth.json --html growth.html"
+        after_help = "Examples:\n  castor-loadtest bench growth --castor target/release/castor\n  castor-loadtest bench growth --nodes 1,3 --rate 500 --time 10 \\\n      --json growth.json --html growth.html\n  castor-loadtest bench growth --nodes 3,9,30 --namespaces --rate-per-node 4 \\\n      --sign-ins-per-node 0.5 --sessions 200000 --rate 250"
     )]
     Growth(GrowthArgs),
     /// The bare server that bench ceiling starts

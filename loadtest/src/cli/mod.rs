@@ -104,6 +104,11 @@ pub fn main() -> ExitCode {
     {
         return done(site::run(&arguments.site, &arguments.output));
     }
+    if let Command::Bench(bench::Bench::Growth(arguments)) = &cli.command
+        && arguments.has_namespaces()
+    {
+        return done(arguments.in_namespaces());
+    }
     let runtime = match tokio::runtime::Runtime::new().context("no runtime") {
         Ok(runtime) => runtime,
         Err(error) => return done(Err(error)),

@@ -11,6 +11,7 @@ use anyhow::bail;
 use clap::Args;
 
 use super::output::Output;
+use super::site::Folder;
 use super::{CLUSTER, Common, Usage, close, open, open_at, positive, record};
 use crate::bench::load::Effort;
 use crate::bench::usage::{self, Group};
@@ -20,6 +21,7 @@ use crate::environment::Environment;
 use crate::lab::Lab;
 use crate::run::Run;
 use crate::server::{Named, Whom};
+use crate::site::Hosts;
 use crate::stop::Stop;
 
 /// What the commands here share.
@@ -181,10 +183,43 @@ pub(super) async fn tokens(arguments: TokensArgs) -> anyhow::Result<bool> {
 }
 
 pub(super) async fn growth(arguments: GrowthArgs) -> anyhow::Result<bool> {
-    positive("rate", arguments.settings.rate)?;
+    arguments.check()?;
     let (stop, environment) = (Stop::on_signals()?, unseeded());
-    let run = growth::run(&arguments.settings, &stop, environment).await?;
+    let run = growth::run(&arguments.settings, &stop, environment, None).await?;
     end(run, &arguments.output)
+}
+
+impl GrowthArgs {
+    pub(super) fn has_namespaces(&self) -> bool {
+        self.settings.namespaces
+    }
+
+    /// Runs it outside any async runtime: a new thread is in the network namespace of the thread that started it.
+    pub(super) fn in_namespaces(&self) -> anyhow::Result<bool> {
+        self.check()?;
+        let (settings, environment) = (&self.settings, unseeded());
+        let folder = Folder::make()?;
+        let most = settings.nodes.iter().copied().max().unwrap_or(1);
+        let hosts = Hosts::make(most, clock::fresh_seed())?;
+        hosts.enter()?;
+        let run = tokio::runtime::Runtime::new()?.block_on(async {
+            let site = Some((&hosts, folder.path()));
+            growth::run(settings, &Stop::on_signals()?, environment, site).await
+        })?;
+        end(run, &self.output)
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        let settings = &self.settings;
+        for (name, rate) in [
+            ("rate", Some(settings.rate)),
+            ("rate-per-node", settings.rate_per_node),
+            ("sign-ins-per-node", settings.sign_ins_per_node),
+        ] {
+            rate.map(|rate| positive(name, rate)).transpose()?;
+        }
+        Ok(())
+    }
 }
 
 pub(super) async fn constant(arguments: ConstantArgs) -> anyhow::Result<bool> {

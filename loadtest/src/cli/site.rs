@@ -114,10 +114,14 @@ fn show(
 }
 
 /// The folder of this run.
-struct Folder(PathBuf);
+pub(super) struct Folder(PathBuf);
 
 impl Folder {
-    fn make() -> anyhow::Result<Self> {
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub(super) fn make() -> anyhow::Result<Self> {
         let path = leftovers::folder(std::process::id());
         std::fs::create_dir(&path).with_context(|| format!("cannot make {}", path.display()))?;
         private(&path)?;

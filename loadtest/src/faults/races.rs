@@ -101,7 +101,8 @@ impl Races {
 
 /// The nodes of race `index` among `nodes`: the issuer, and the two that validate.
 fn places(index: u64, nodes: usize) -> [usize; 3] {
-    let index = usize::try_from(index).unwrap_or(0);
+    // Thirty nodes have 26,100 different races. Steps of a prime reach each of them, and a short run gets a mixture.
+    let index = usize::try_from(index.wrapping_mul(7_919)).unwrap_or(0);
     let (issuer, turn) = (index % nodes, index / nodes);
     let first = turn % nodes;
     let second = first + 1 + turn / nodes % (nodes - 1);

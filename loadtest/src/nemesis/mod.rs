@@ -22,6 +22,7 @@ use clap::builder::TypedValueParser as _;
 use clap::{Args, ValueEnum, value_parser};
 
 use crate::cli::time;
+use crate::site::NODES_MAX;
 
 /// What to do.
 #[derive(Debug, Clone, Args)]
@@ -42,7 +43,7 @@ pub struct Plan {
     #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = time::parse)]
     pub line: Duration,
     /// Nodes of the cluster
-    #[arg(long, default_value = "3", value_parser = value_parser!(u16).range(2..=5).map(usize::from))]
+    #[arg(long, default_value = "3", value_parser = value_parser!(u16).range(2..=NODES_MAX).map(usize::from))]
     pub nodes: usize,
     /// Number of starts of all nodes in start-together
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..=1000))]

@@ -399,7 +399,7 @@ fn unwon_max(due: u64) -> u64 {
 ///
 /// # Errors
 /// When that takes too long, with what they say.
-pub(super) async fn until_converged(site: &Site<'_>, members: &[usize]) -> anyhow::Result<()> {
+pub(crate) async fn until_converged(site: &Site<'_>, members: &[usize]) -> anyhow::Result<()> {
     let deadline = clock::monotonic() + CONVERGED_WITHIN;
     loop {
         let mut says = Vec::new();

@@ -52,6 +52,8 @@ pub struct SiteNode {
     process: Option<Process>,
     /// Environment for its next start.
     pub environment: Vec<(String, String)>,
+    /// Configuration keys for its next start, as `--set` takes them.
+    pub settings: Vec<String>,
     /// Control group for its next start.
     pub group: Option<PathBuf>,
     /// The program for its next start, when that differs from the others'.
@@ -109,6 +111,11 @@ impl<'a> Site<'a> {
         self.files.dir.join(node_name(index)).join("audit")
     }
 
+    /// A path in the site's folder.
+    pub fn path(&self, inside: &str) -> String {
+        self.files.path(inside)
+    }
+
     /// The switch.
     pub fn switch(&self) -> &Switch {
         self.hosts.switch()
@@ -160,6 +167,9 @@ impl<'a> Site<'a> {
             command.extend(["--set".to_owned(), format!("node.state_folder={state}")]);
         }
         let node = self.node(index)?;
+        for setting in &node.settings {
+            command.extend(["--set".to_owned(), setting.clone()]);
+        }
         let program = Program {
             name,
             host,

@@ -5,10 +5,11 @@
 //! `/dev/net/tun` it fails before it creates anything. Does not: run programs in them.
 
 use std::fs::File;
+use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -26,6 +27,8 @@ pub const CLIENT: usize = 0;
 pub const FRONT: usize = 1;
 /// Port of the first node's host.
 pub const FIRST_NODE: usize = 2;
+/// The kernel has one table of neighbours for all namespaces, and by default begins to drop entries at this number.
+const NEIGHBOURS_MAX: usize = 512;
 
 /// The hosts and the switch. The switch is dropped first: its devices end with it, and the namespaces are then
 /// unused.
@@ -62,12 +65,15 @@ impl Hosts {
             ip(&["netns", "add", &name])?;
             names.0.push(name.clone());
             taps.push(tap_in(&name)?);
-            let mac = format!("02:00:00:00:00:{port:02x}");
+            let mac = mac(port);
             let address = format!("{}/24", address(port));
             ip(&["-n", &name, "link", "set", "lo", "up"])?;
             ip(&["-n", &name, "link", "set", "eth0", "address", &mac])?;
             ip(&["-n", &name, "addr", "add", &address, "dev", "eth0"])?;
             ip(&["-n", &name, "link", "set", "eth0", "up"])?;
+        }
+        if names.0.len().pow(2) > NEIGHBOURS_MAX {
+            introduce(&names.0)?;
         }
         let switch = Switch::start(taps, seed)?;
         Ok(Self { switch, names })
@@ -101,6 +107,32 @@ impl Drop for Namespaces {
             }
         }
     }
+}
+
+fn mac(port: usize) -> String {
+    format!("02:00:00:00:00:{port:02x}")
+}
+
+/// Tells each host the hardware addresses of all others. Permanent entries do not count against the kernel's limit.
+fn introduce(names: &[String]) -> anyhow::Result<()> {
+    for (own, name) in names.iter().enumerate() {
+        let mut ip = Command::new("ip");
+        ip.args(["-n", name, "-batch", "-"]).stdin(Stdio::piped());
+        let mut ip = ip.spawn().context("cannot run ip")?;
+        let mut input = ip.stdin.take().context("ip takes no input")?;
+        for port in (0..names.len()).filter(|port| *port != own) {
+            let (address, mac) = (address(port), mac(port));
+            writeln!(
+                input,
+                "neigh add {address} lladdr {mac} dev eth0 nud permanent"
+            )?;
+        }
+        drop(input);
+        if !ip.wait()?.success() {
+            bail!("cannot tell {name} its neighbours");
+        }
+    }
+    Ok(())
 }
 
 fn needs() -> anyhow::Result<()> {

@@ -12,7 +12,11 @@ pub mod files;
 pub mod hosts;
 pub mod leftovers;
 pub mod processes;
+mod sessions;
 pub mod switch;
 
 pub use cluster::Site;
 pub use hosts::Hosts;
+
+/// Most nodes of a cluster.
+pub const NODES_MAX: i64 = 30;

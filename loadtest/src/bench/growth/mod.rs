@@ -1,13 +1,16 @@
 //! `bench growth`: compares what the same load costs clusters of different sizes on one machine.
 //!
 //! For each size it measures an idle cluster; then tickets and validations at one rate, the same for
-//! all sizes; then the highest rate. The cost is processor time and bytes between nodes per ticket,
+//! all sizes or for each node; then the highest rate; on request also sign-ins and the death of a node. The cost is processor time and bytes between nodes per ticket,
 //! without the use of an idle cluster in the same time, which is shown next to it.
 //!
 //! Promises: sizes are measured one after the other, in several rounds of all of them, each with a new
 //! cluster; every answer is judged. Does not: predict the effect of more machines; all nodes share this one.
 
-use std::path::PathBuf;
+mod death;
+mod namespaces;
+
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::builder::TypedValueParser as _;
@@ -29,8 +32,10 @@ use crate::lab::Lab;
 use crate::metrics;
 use crate::progress::say;
 use crate::run::{Cell, Kind, Plot, Run, Style, Table};
+use crate::site::{Hosts, NODES_MAX};
 use crate::stop::Stop;
 use crate::swarm::gauge::Gauges;
+use death::Death;
 
 const WARM: Duration = Duration::from_secs(1);
 const MIB: f64 = 1024.0 * 1024.0;
@@ -42,11 +47,23 @@ pub struct Settings {
     #[arg(long, value_name = "FILE", default_value = "target/release/castor")]
     pub castor: PathBuf,
     /// Numbers of nodes, one cluster after the other
-    #[arg(long, value_name = "N,N", value_delimiter = ',', default_value = "1,3,5,9", value_parser = value_parser!(u8).range(1..=9).map(usize::from))]
+    #[arg(long, value_name = "N,N", value_delimiter = ',', default_value = "1,3,5,9", value_parser = value_parser!(u8).range(1..=NODES_MAX).map(usize::from))]
     pub nodes: Vec<usize>,
     /// Tickets per second, the same for all sizes
     #[arg(long, value_name = "PER SECOND", default_value_t = 300.0)]
     pub rate: f64,
+    /// Tickets per second for each node, instead of --rate
+    #[arg(long, value_name = "PER SECOND")]
+    pub rate_per_node: Option<f64>,
+    /// Also measures sign-ins, this many per second for each node
+    #[arg(long, value_name = "PER SECOND")]
+    pub sign_ins_per_node: Option<f64>,
+    /// Gives each node a network namespace of its own; needs root
+    #[arg(long, conflicts_with = "folder")]
+    pub namespaces: bool,
+    /// At the end makes this many sessions, and measures what the death of a node costs the others at --rate
+    #[arg(long, value_name = "N", requires = "namespaces", value_parser = value_parser!(u64).range(1..=5_000_000))]
+    pub sessions: Option<u64>,
     /// Number of connections, each with one request at a time
     #[arg(long, default_value = "32", value_parser = value_parser!(u16).range(1..=4096).map(usize::from))]
     pub connections: usize,
@@ -59,6 +76,26 @@ pub struct Settings {
     /// Folder in which the clusters get a temporary folder of their own
     #[arg(long, value_name = "DIR", default_value = "castor-growth")]
     pub folder: PathBuf,
+}
+
+impl Settings {
+    /// Tickets per second for a cluster of this size.
+    fn rate_of(&self, nodes: usize) -> f64 {
+        let each = self.rate_per_node;
+        each.map_or(self.rate, |each| each * place(nodes))
+    }
+
+    fn plan(&self, operation: Operation, rate: f64) -> Plan {
+        Plan {
+            operation,
+            connections: self.connections,
+            rate: Some(rate),
+            warm: Duration::ZERO,
+            time: self.time,
+            replay_every: 0,
+            progress: None,
+        }
+    }
 }
 
 /// What the nodes and nginx have used so far.
@@ -79,9 +116,12 @@ struct Size {
     cost: (f64, f64, f64),
     paced: Measured,
     most: Measured,
+    /// Microseconds of the nodes for a sign-in, and its load.
+    sign_in: Option<(f64, Measured)>,
+    death: Option<Death>,
 }
 
-/// Runs it.
+/// Runs it: with `castor demo`, or on these hosts with files in this folder.
 ///
 /// # Errors
 /// When the first cluster does not start or is not healthy; later errors and wrong answers are in the
@@ -90,12 +130,17 @@ pub async fn run(
     settings: &Settings,
     stop: &Stop,
     environment: Environment,
+    site: Option<(&Hosts, &Path)>,
 ) -> anyhow::Result<Run> {
     let began = clock::monotonic();
-    let folder = Own::make(&std::path::absolute(&settings.folder)?, "growth")?;
     let mut sizes = Vec::new();
-    let done = rounds(&mut sizes, settings, &folder, stop).await;
-    drop(folder);
+    let done = match site {
+        Some((hosts, folder)) => rounds(&mut sizes, settings, Some(hosts), folder, stop).await,
+        None => {
+            let folder = Own::make(&std::path::absolute(&settings.folder)?, "growth")?;
+            rounds(&mut sizes, settings, None, folder.path(), stop).await
+        }
+    };
     if sizes.is_empty() {
         done?;
         anyhow::bail!("interrupted before anything was measured");
@@ -112,7 +157,8 @@ pub async fn run(
 async fn rounds(
     sizes: &mut Vec<Size>,
     settings: &Settings,
-    folder: &Own,
+    hosts: Option<&Hosts>,
+    folder: &Path,
     stop: &Stop,
 ) -> anyhow::Result<()> {
     for number in 0..settings.rounds.max(1) {
@@ -120,17 +166,16 @@ async fn rounds(
             if stop.is_set() {
                 break;
             }
-            let place = folder.path().join(format!("{nodes}-{number}"));
-            let castor = std::path::absolute(&settings.castor)?;
-            let demo = Demo::start(&castor, place, *nodes, &[]).await?;
-            let size = measure(&demo, settings, stop).await;
-            demo.stop().await;
-            let size = size?;
+            let place = folder.join(format!("{nodes}-{number}"));
+            let size = match hosts {
+                Some(hosts) => namespaces::size(hosts, &place, *nodes, settings, stop).await?,
+                None => with_demo(place, *nodes, settings, stop).await?,
+            };
             say(&format!(
                 "{nodes} nodes: {:.0} µs and {:.0} bytes a ticket at {:.0}/s; at most {:.0}/s",
                 size.cost.0,
                 size.cost.2,
-                settings.rate,
+                settings.rate_of(*nodes),
                 size.most.rate()
             ));
             sizes.push(size);
@@ -139,11 +184,31 @@ async fn rounds(
     Ok(())
 }
 
-async fn measure(demo: &Demo, settings: &Settings, stop: &Stop) -> anyhow::Result<Size> {
-    let lab = demo.lab(stop)?;
+async fn with_demo(
+    folder: PathBuf,
+    nodes: usize,
+    settings: &Settings,
+    stop: &Stop,
+) -> anyhow::Result<Size> {
+    let castor = std::path::absolute(&settings.castor)?;
+    let demo = Demo::start(&castor, folder, nodes, &[]).await?;
+    let size = async {
+        let nginx = Group::tree("nginx", nginx_pid(&demo.nginx())?);
+        measure(&demo.lab(stop)?, nginx, settings, stop).await
+    };
+    let size = size.await;
+    demo.stop().await;
+    size
+}
+
+async fn measure(
+    lab: &Lab,
+    nginx: Group,
+    settings: &Settings,
+    stop: &Stop,
+) -> anyhow::Result<Size> {
     let nodes = Group::new("nodes", lab.cluster.nodes.iter().map(|node| node.pid));
-    let nginx = Group::tree("nginx", nginx_pid(&demo.nginx())?);
-    let readings = Gauges::new(&lab, &[], &[]).read().await;
+    let readings = Gauges::new(lab, &[], &[]).read().await;
     let resident = readings
         .into_iter()
         .flatten()
@@ -152,8 +217,10 @@ async fn measure(demo: &Demo, settings: &Settings, stop: &Stop) -> anyhow::Resul
     let used = async || Used {
         nodes: nodes.spent(),
         nginx: nginx.spent(),
-        bytes: sent(&lab).await,
+        bytes: sent(lab).await,
     };
+    // Links are still being made, and gossip still has news.
+    clock::pause(2 * WARM).await;
     let (before, start) = (used().await, clock::monotonic());
     tokio::select! {
         () = clock::pause(settings.time) => {}
@@ -162,16 +229,9 @@ async fn measure(demo: &Demo, settings: &Settings, stop: &Stop) -> anyhow::Resul
     let (after, seconds) = (used().await, clock::since(start).as_secs_f64());
     let spent = after.nodes.saturating_sub(before.nodes).as_secs_f64();
     let idle = (spent / seconds, (after.bytes - before.bytes) / seconds);
-    let target = Target::cluster(&lab, Way::Front, settings.connections).await?;
-    let mut plan = Plan {
-        operation: Operation::Pair,
-        connections: settings.connections,
-        rate: Some(settings.rate),
-        warm: Duration::ZERO,
-        time: settings.time,
-        replay_every: 0,
-        progress: None,
-    };
+    let target = Target::cluster(lab, Way::Front, settings.connections).await?;
+    let count = lab.cluster.nodes.len();
+    let mut plan = settings.plan(Operation::Pair, settings.rate_of(count));
     // Warms up connections, code and tables, so that the measurement begins with the load.
     load::run(
         &target,
@@ -182,20 +242,30 @@ async fn measure(demo: &Demo, settings: &Settings, stop: &Stop) -> anyhow::Resul
         stop,
     )
     .await?;
-    let (before, start) = (used().await, clock::monotonic());
-    let paced = load::run(&target, &plan, stop).await?;
-    let (after, seconds) = (used().await, clock::since(start).as_secs_f64());
-    let cost = cost(&before, &after, idle, seconds, &paced);
+    let costed = async |plan: &Plan| {
+        let (before, start) = (used().await, clock::monotonic());
+        let done = load::run(&target, plan, stop).await?;
+        let (after, seconds) = (used().await, clock::since(start).as_secs_f64());
+        anyhow::Ok((cost(&before, &after, idle, seconds, &done), done))
+    };
+    let (cost, paced) = costed(&plan).await?;
+    let mut sign_in = None;
+    if let Some(each) = settings.sign_ins_per_node {
+        let (cost, done) = costed(&settings.plan(Operation::Login, each * place(count))).await?;
+        sign_in = Some((cost.0, done));
+    }
     plan.rate = None;
     plan.warm = WARM;
     let most = load::run(&target, &plan, stop).await?;
     Ok(Size {
-        nodes: lab.cluster.nodes.len(),
+        nodes: count,
         resident,
         idle,
         cost,
         paced,
         most,
+        sign_in,
+        death: None,
     })
 }
 
@@ -238,11 +308,22 @@ fn describe(run: &mut Run, settings: &Settings, sizes: &[Size]) {
     for size in sizes {
         tally.merge(size.paced.tally.clone());
         tally.merge(size.most.tally.clone());
+        let sign_ins = size.sign_in.iter().map(|(_, done)| done);
+        for done in sign_ins.chain(size.death.iter().map(|death| &death.before)) {
+            tally.merge(done.tally.clone());
+        }
     }
     run.verdict = (&tally).into();
     run.tables.push(table(settings, sizes));
+    let deaths = sizes
+        .iter()
+        .filter_map(|size| Some((size.nodes, size.death.as_ref()?)));
+    let deaths: Vec<_> = deaths.collect();
+    if !deaths.is_empty() {
+        run.tables.push(death::table(&deaths));
+    }
     for size in sizes {
-        let (rate, due) = (size.paced.rate(), settings.rate);
+        let (rate, due) = (size.paced.rate(), settings.rate_of(size.nodes));
         if rate < DONE * due {
             let nodes = size.nodes;
             run.short(format!(
@@ -250,6 +331,11 @@ fn describe(run: &mut Run, settings: &Settings, sizes: &[Size]) {
             ));
         }
     }
+    figures(run, settings, sizes);
+    plots(run, settings, sizes);
+}
+
+fn figures(run: &mut Run, settings: &Settings, sizes: &[Size]) {
     for nodes in &settings.nodes {
         let of: Vec<&Size> = sizes.iter().filter(|size| size.nodes == *nodes).collect();
         if of.is_empty() {
@@ -263,7 +349,32 @@ fn describe(run: &mut Run, settings: &Settings, sizes: &[Size]) {
         figure("ticket_bytes", median(&|size| size.cost.2), "bytes");
         figure("most_tickets", median(&|size| size.most.rate()), "1/s");
         figure("idle_resident", median(&|size| size.resident), "MiB");
+        figure(
+            "idle_processor",
+            median(&|size| size.idle.0) * 100.0 / place(*nodes),
+            "%",
+        );
+        if settings.sign_ins_per_node.is_some() {
+            let costs = of.iter().filter_map(|size| Some(size.sign_in.as_ref()?.0));
+            figure("sign_in_cost", middle(costs), "µs");
+        }
+        let deaths = of.iter().filter_map(|size| size.death.as_ref());
+        if deaths.clone().next().is_some() {
+            figure(
+                "death_cost",
+                middle(deaths.clone().map(|death| death.busiest * 1e3)),
+                "ms",
+            );
+            figure(
+                "full_bytes",
+                middle(deaths.map(|death| death.bytes)),
+                "bytes/s",
+            );
+        }
     }
+}
+
+fn plots(run: &mut Run, settings: &Settings, sizes: &[Size]) {
     let mut time = Plot::new(
         "Processor time of all nodes for a ticket and its validation",
         "nodes",
@@ -328,7 +439,10 @@ fn table(settings: &Settings, sizes: &[Size]) -> Table {
         ]
     });
     if let Some(head) = table.columns.get_mut(1) {
-        *head = format!("at {}/s: {head}", settings.rate);
+        *head = match settings.rate_per_node {
+            Some(each) => format!("at {each}/s a node: {head}"),
+            None => format!("at {}/s: {head}", settings.rate),
+        };
     }
     table
 }

@@ -1,0 +1,66 @@
+//! Synthetic sessions on a site, made as `castor demo --fill` makes them.
+//!
+//! Promises: only the first node of the site's own cluster is asked. Does not: sign anybody in.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+
+use super::Site;
+use super::files::node_name;
+use crate::stop::Stop;
+
+/// Sessions for each request, and the longest time for them.
+const STEP: u64 = 2_000;
+const STEP_TIME: Duration = Duration::from_secs(60);
+/// Bytes of an answer that are read.
+const ANSWER_MAX: u64 = 4_096;
+
+impl Site<'_> {
+    /// Lets the first node make synthetic sessions from its next start on. It does so only in a folder with the mark of a demo.
+    ///
+    /// # Errors
+    /// When the mark cannot be written.
+    pub fn allow_synthetic_sessions(&mut self) -> anyhow::Result<()> {
+        let mark = self.path("demo.json");
+        std::fs::write(&mark, r#"{"version": 1, "nodes": []}"#).context(mark)?;
+        let setting = format!("node.demo_folder={}", self.path(""));
+        self.node(0)?.settings.push(setting);
+        Ok(())
+    }
+
+    /// Makes `count` sessions.
+    ///
+    /// # Errors
+    /// When the node refuses or does not answer.
+    pub async fn make_sessions(&self, count: u64, stop: &Stop) -> anyhow::Result<()> {
+        let socket = self.path(&format!("{}/admin.sock", node_name(0)));
+        let mut from = 0;
+        while from < count && !stop.is_set() {
+            let step = STEP.min(count - from);
+            let answer = tokio::time::timeout(STEP_TIME, fill(&socket, from, step)).await;
+            let answer = answer.context("the first node makes no sessions")??;
+            if !answer.starts_with("HTTP/1.1 200") {
+                bail!("the first node makes no sessions: {answer}");
+            }
+            from += step;
+        }
+        Ok(())
+    }
+}
+
+async fn fill(socket: &str, from: u64, count: u64) -> std::io::Result<String> {
+    let body = format!("from={from}&count={count}");
+    let request = format!(
+        "POST /admin/v1/demo/fill HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
+         Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let mut stream = UnixStream::connect(socket).await?;
+    stream.write_all(request.as_bytes()).await?;
+    let mut answer = String::new();
+    stream.take(ANSWER_MAX).read_to_string(&mut answer).await?;
+    Ok(answer)
+}
