@@ -211,6 +211,9 @@ struct Running {
 
 impl Running {
     fn run(&mut self) {
+        // A real network does not wait for a processor. Among thirty busy nodes this thread would, and the devices would drop
+        // frames. Linux changes only the calling thread; where it refuses, small sites still work.
+        let _ = rustix::process::setpriority_process(None, -20);
         let mut frame = vec![0; FRAME_BYTES_MAX];
         while !self.stop.load(Ordering::Relaxed) {
             let timeout = Timespec::try_from(self.fate.until_next(clock::monotonic()));

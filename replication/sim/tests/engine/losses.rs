@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use castor_engine::{Input, Stats};
+use castor_proto::ids::Member;
 use castor_proto::message::PeerMessage;
 use castor_proto::rounds::{Digested, Position};
 use castor_proto::ticket::TicketKey;
@@ -25,33 +26,42 @@ fn has(world: &World, node: usize, session: &TicketKey) -> bool {
 }
 
 /// The last node dies when only the first `heirs` have its last session.
-fn dies_halfway(size: usize, heirs: usize, seed: u64) -> (World, TicketKey) {
+fn dies_halfway(size: usize, heirs: usize, seed: u64) -> (World, TicketKey, Member) {
     let mut world = World::with(size, seed, |config| config.ack_timeout = 50 * MS);
     let last = size - 1;
     world.sign_in(last);
     world.run_for(2 * SECOND);
     (heirs..last).for_each(|other| world.cut(last, other));
     let session = world.sign_in(last);
+    let dead = world.node(last).member.clone();
     world.crash(last);
     assert!((0..last).all(|node| has(&world, node, &session) == (node < heirs)));
-    (world, session)
+    (world, session, dead)
+}
+
+/// Link and gossip notice the death at once. While only one of them has, nodes also compare with neighbours, or try it with the
+/// dead one.
+fn all_notice(world: &mut World, dead: Member) {
+    for node in 0..world.size() - 1 {
+        world.input(node, Input::LinkDown(dead.clone()));
+        world.notice(node);
+    }
 }
 
 #[test]
 fn nobody_compares_when_all_have_the_same_of_the_dead() {
-    let (mut world, _) = dies_halfway(9, 8, 1);
+    let (mut world, _, dead) = dies_halfway(9, 8, 1);
     let before = comparisons(&world, 8);
-    // Until gossip has noticed the death, nodes compare with neighbours. So it notices at once.
-    (0..8).for_each(|node| world.notice(node));
+    all_notice(&mut world, dead);
     world.run_for(10 * SECOND);
     assert_eq!(comparisons(&world, 8), before);
 }
 
 #[test]
 fn of_thirty_nodes_each_that_lacks_something_compares_once() {
-    let (mut world, session) = dies_halfway(30, 3, 1);
+    let (mut world, session, dead) = dies_halfway(30, 3, 1);
     let before = comparisons(&world, 29);
-    (0..29).for_each(|node| world.notice(node));
+    all_notice(&mut world, dead);
     let everywhere = |w: &World| (0..29).all(|node| has(w, node, &session));
     world.until_within(SECOND, "all have the session", everywhere);
     world.run_for(4 * SECOND);
@@ -63,7 +73,7 @@ fn of_thirty_nodes_each_that_lacks_something_compares_once() {
 #[test]
 fn a_comparison_that_breaks_off_is_made_with_the_next_peer() {
     for seed in 0..10 {
-        let (mut world, session) = dies_halfway(4, 2, seed);
+        let (mut world, session, _) = dies_halfway(4, 2, seed);
         world.notice(2);
         let partner =
             |w: &World| (0..2).find(|heir| w.node(2).engine.is_comparing(&w.node(*heir).member));
@@ -78,7 +88,7 @@ fn a_comparison_that_breaks_off_is_made_with_the_next_peer() {
 
 #[test]
 fn a_peer_that_names_no_lost_members_is_compared_with() {
-    let (mut world, _) = dies_halfway(3, 2, 1);
+    let (mut world, ..) = dies_halfway(3, 2, 1);
     let older = world.node(1).member.clone();
     // The test answers in its place.
     world.freeze(1, 500 * MS);
