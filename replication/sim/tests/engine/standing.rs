@@ -172,6 +172,8 @@ fn a_removed_node_that_was_only_cut_off_is_a_member_again_and_complete() {
             };
             (0..3).all(complete) && w.converged()
         });
-        world.until("it is a member again", |w| seen(w, 0, 2).there);
+        world.until("it is a member again", |w| {
+            w.node(0).engine.known_nodes().contains(&World::name(2)) && seen(w, 0, 2).there
+        });
     }
 }
