@@ -496,6 +496,7 @@ impl Engine {
             Timer::Compare(number) => self.compare_timeout(number),
             Timer::CompareOn(number) => self.compare_on(number),
             Timer::Inquire => self.inquire(),
+            Timer::InquireAgain => self.inquire_again(),
             Timer::Inquiry(number) => self.inquiry_timeout(number),
             Timer::Part(number) => self.part_timeout(number),
             Timer::Housekeeping => self.housekeeping(),

@@ -24,6 +24,9 @@ const LISTED: Micros = 60_000 * MS;
 /// How long losses gather for one question. A cut takes many peers at once.
 const GATHER: Micros = 20 * MS;
 
+/// After this time a node asks again. Meanwhile a peer may have got a late batch, or the last one of another lost peer.
+const AGAIN: Micros = 1_500 * MS;
+
 /// For some members, how far their streams are applied.
 pub(super) type Places = Vec<(Member, u64)>;
 
@@ -67,6 +70,11 @@ impl Losses {
     }
 }
 
+/// Whether this peer can be asked about these members now.
+fn answers(peer: &Peer, about: &[Member]) -> bool {
+    peer.is_reachable() && peer.serves() && !about.contains(&peer.member)
+}
+
 impl Engine {
     /// The stream of this peer has broken off: its link is down, gossip calls it dead, or a new incarnation is about to replace it.
     pub(super) fn lose(&mut self, member: &Member) {
@@ -86,6 +94,7 @@ impl Engine {
         });
         if losses.unasked.is_empty() {
             self.timers.set(self.now.mono + GATHER, Timer::Inquire);
+            self.timers.set(self.now.mono + AGAIN, Timer::InquireAgain);
         }
         if !losses.unasked.contains(member) {
             losses.unasked.push(member.clone());
@@ -109,19 +118,33 @@ impl Engine {
         if !knows || !self.fill.is_done() {
             return self.repair_after_break();
         }
-        let answers =
-            |peer: &Peer| peer.is_reachable() && peer.serves() && !about.contains(&peer.member);
         let peers = self.peers.iter();
-        let peers: Vec<_> = peers.map(|p| (p.member.clone(), answers(p))).collect();
-        for (peer, answers) in peers {
-            if !answers {
-                self.repair_with(&peer);
-                continue;
-            }
+        let silent = peers.filter(|peer| !answers(peer, &about));
+        let silent: Vec<_> = silent.map(|peer| peer.member.clone()).collect();
+        for peer in silent {
+            self.repair_with(&peer);
+        }
+        self.ask_about(&about);
+    }
+
+    /// Asks about all streams that are still lost, and whose place is known.
+    pub(super) fn inquire_again(&mut self) {
+        let lost = self.losses.members();
+        let known = lost.filter(|lost| self.applied_of(lost).is_some());
+        let about: Vec<_> = known.cloned().collect();
+        if !about.is_empty() && self.fill.is_done() {
+            self.ask_about(&about);
+        }
+    }
+
+    fn ask_about(&mut self, about: &[Member]) {
+        let peers = self.peers.iter().filter(|peer| answers(peer, about));
+        let peers: Vec<_> = peers.map(|peer| peer.member.clone()).collect();
+        for peer in peers {
             // Every answer has the position, and this is the smallest question.
             let (rpc, asked) = (self.numbers.next(), DigestsWanted::States(Vec::new()));
             self.send(&peer, PeerMessage::RoundRequest { rpc, asked });
-            let about = about.clone();
+            let about = about.to_vec();
             self.losses.inquiries.put(rpc, Inquiry { peer, about });
             self.timers
                 .set(self.now.mono + ANSWER_TIMEOUT, Timer::Inquiry(rpc));

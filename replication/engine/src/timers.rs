@@ -28,6 +28,8 @@ pub(super) enum Timer {
     CompareOn(u64),
     /// Peers were lost, and the others must be asked about them.
     Inquire,
+    /// Their answers may be out of date.
+    InquireAgain,
     /// The time for an answer to that is over.
     Inquiry(u64),
     /// The time for a donor to send a part of a shard is over.

@@ -87,6 +87,21 @@ fn a_comparison_that_breaks_off_is_made_with_the_next_peer() {
 }
 
 #[test]
+fn what_the_only_heir_has_passed_on_before_its_own_death_reaches_all() {
+    for seed in 0..10 {
+        let (mut world, session) = dies_halfway(4, 1, seed);
+        world.cut(0, 2);
+        (0..3).for_each(|node| world.notice(node));
+        world.until("node 1 has it", |w| has(w, 1, &session));
+        world.crash(0);
+        (1..3).for_each(|node| world.notice(node));
+        world.until_within(5 * SECOND / 2, "node 2 has it", |w| has(w, 2, &session));
+        let by_rounds = |node| count(&world, node, |stats| &stats.round_repairs);
+        assert_eq!(by_rounds(1) + by_rounds(2), 0, "seed {seed}");
+    }
+}
+
+#[test]
 fn a_peer_that_names_no_lost_members_is_compared_with() {
     let (mut world, ..) = dies_halfway(3, 2, 1);
     let older = world.node(1).member.clone();
