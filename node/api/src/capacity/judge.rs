@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use castor_proto::limits::NODES_MAX;
+
 use super::load::{self, Load, Work};
 use super::losses::{Layout, Member};
 use super::trend::{self, Trend, WEEK_HOURS, WEEKS_MIN};
@@ -15,6 +17,8 @@ const NODES_MIN: usize = 3;
 const ZONE_NODES_MIN: usize = 2;
 /// Above this share of the processors, requests begin to wait.
 pub(super) const TIGHT: f64 = 0.8;
+/// From this share on a limit counts as reached: the busiest day comes again.
+const REACHED: f64 = 0.95;
 /// A node can go only if the others stay below this share, so that the advice does not swing back.
 const AMPLE: f64 = 0.5;
 /// Time to get a machine. The alert `CastorCapacityRunsOut` has the same.
@@ -126,7 +130,7 @@ impl<'a> Case<'a> {
 
     /// A further node in the zone where it helps most.
     fn one_more(&self, work: Work) -> Option<Change<'a>> {
-        if self.layout.is_one_machine() {
+        if self.layout.is_one_machine() || self.layout.members.len() >= NODES_MAX {
             return None;
         }
         let work = work.with_one_more(self.layout.members.len());
@@ -158,7 +162,8 @@ impl<'a> Case<'a> {
             let less = self.layout.without(|one| one.name == gone.name);
             let near = less.members.iter().filter(|one| one.zone == gone.zone);
             let is_voter = voters.iter().any(|voter| voter == gone.name);
-            (!is_voter && near.count() >= ZONE_NODES_MIN).then(|| Change {
+            let is_last_elsewhere = less.is_one_machine() && !self.layout.is_one_machine();
+            (!is_voter && !is_last_elsewhere && near.count() >= ZONE_NODES_MIN).then(|| Change {
                 which: Some(gone.name),
                 share: less.worst_share(work),
             })
@@ -205,11 +210,10 @@ impl<'a> Case<'a> {
     }
 
     fn forecast(&self, figure: Figure, share: impl Fn(&Load) -> f64) -> Forecast {
-        let last_week = Load::peak(self.hours.range(..WEEK_HOURS).map(|(_, load)| load));
         Forecast {
             figure,
             share: share(&self.peak),
-            days_left: match share(&last_week) >= 1.0 {
+            days_left: match share(&self.peak) >= REACHED {
                 true => Some(0),
                 false => Trend::of(&self.weeks, &share).and_then(Trend::days_left),
             },

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::load::Work;
-use super::{Limit, Loss, Machine, Node};
+use super::{Limit, Loss, Machine, Node, Source};
 
 /// The hours that show how the proxies divide the load between zones.
 const RECENT: u32 = 7 * 24;
@@ -36,7 +36,10 @@ impl<'a> Layout<'a> {
         // Where all that answer share a machine, as in a demo, the others will be there, too.
         let only = machines.get(1).copied();
         let only = only.filter(|only| machines.iter().all(|one| one.id == only.id));
-        let members = nodes.iter().map(|node| Member {
+        // A node that does not answer may be dead, and then it carries nothing.
+        let there = nodes.iter();
+        let there = there.filter(|node| !matches!(node.history, Err(Source::NoAnswer)));
+        let members = there.map(|node| Member {
             name: &node.name,
             zone: node.zone.as_deref(),
             machine: machine(node).or(only),

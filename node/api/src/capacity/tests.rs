@@ -148,6 +148,9 @@ fn the_number_of_nodes_follows_the_peak_after_the_worst_loss() {
         ("not if it were just enough", cluster(5, 30, 700), Keep, None),
         ("not while the load grows", cluster(5, 60, 400).growing(5), Keep, None),
         ("not while one is dead", cluster(5, 30, 100).lacking(1, Source::NoAnswer), Keep, None),
+        ("a dead one carries nothing", cluster(3, 30, 100).lacking(1, Source::NoAnswer), TooFew, None),
+        ("the second machine stays", cluster(4, 30, 10).sharing(3).voters(&[1, 2, 3]), Keep, None),
+        ("no thirty-first", cluster(30, 1, 1_560), MoreProcessors, None),
         ("no voter", cluster(4, 30, 100).voters(&[1, 3, 4]), Remove, Some("cas2")),
         ("five voters", cluster(5, 30, 100).voters(&[1, 2, 3, 4, 5]), Keep, None),
         ("views of five", Cluster { view_size: 5, ..cluster(5, 30, 100) }, Keep, None),
@@ -196,14 +199,14 @@ fn only_a_clear_trend_of_four_weeks_gives_a_date() {
     let noise = |_, age: u32, one: &mut Hour| one.sessions = 60_000 + age / 168 * 7 % 5 * 5_000;
     let falling = |_, age, one: &mut Hour| one.sessions = 20_000 + 20 * age;
     let slow = |_, age, one: &mut Hour| one.sessions = 50_000 - age;
-    let full = |_, age, one: &mut Hour| if age == 3 { one.sessions = 100_000 };
+    let full = |_, age, one: &mut Hour| if age == 300 { one.sessions = 100_000 };
     for (cluster, needs_action, says) in [
         (cluster(3, 90, 10).hours(sessions), false, "The room for sessions runs out first, in about 8 weeks: raise tickets.max_sessions"),
         (cluster(9, 28, 10).hours(sessions), false, "The room for sessions runs out first, in about 8 weeks"),
         (cluster(3, 26, 10).hours(sessions), false, "It takes four weeks of history to say what runs out first; sessions are nearest to their limit, at 70 %."),
         (cluster(3, 90, 10).hours(sessions).hours(memory), true, "Memory runs out first, in about 2 weeks: give every node more"),
         (cluster(3, 60, 900).growing(5), true, "The processors that the worst loss leaves run out first, in about 12 weeks."),
-        (cluster(3, 1, 10).hours(full), true, "The room for sessions runs out first, as the last week has already shown"),
+        (cluster(3, 30, 10).hours(full), true, "The room for sessions runs out first, as the peak has already shown"),
         (cluster(3, 90, 10).hours(weekends), false, "No trend reaches a limit within a year; sessions are nearest to their limit, at 60 %."),
         (cluster(3, 90, 10).hours(spike), false, "No trend"),
         (cluster(3, 90, 10).hours(noise), false, "No trend"),
@@ -253,7 +256,7 @@ fn only_peaks_of_one_hour_add_up_and_sessions_never_do() {
     assert_eq!(of(Figure::Sessions), (10_000.0, Some(100_000.0)));
     assert_eq!(of(Figure::Processor), (1.2, Some(6.0)));
     assert_eq!(of(Figure::Memory), (200.0, Some(4_096.0)));
-    let shared = judge(&cluster(4, 7, 1).sharing(4).lacking(3, Source::NoAnswer));
+    let shared = judge(&cluster(4, 7, 1).sharing(4).lacking(3, Source::OlderRelease));
     assert_eq!(peak(&shared, Figure::Memory).limit, Some(1_024.0));
     assert_eq!(peak(&shared, Figure::Processor).limit, Some(2.0));
     assert_eq!(peak(&shared, Figure::Tickets).limit, None);

@@ -18,7 +18,7 @@ pub const ENGLISH: &[(&str, &str)] = &[
     ("remove", "If the busiest day of your year is among those measured, you can remove {which}:"),
     ("afterwards", "the peak would then take {percent} % of the processors that the worst loss leaves."),
     ("more_threads", "Do not add a node, but raise node.threads or authn.password.threads: the nodes cannot use all their processors."),
-    ("more_processors", "One node more is not enough for the peak: give each node more processors, or add several nodes."),
+    ("more_processors", "One node more is not enough for the peak: give each node more processors, or add several nodes, up to thirty."),
     ("more_machines", "One node more does not help, because all share one machine: give it more processors, or each node its own machine."),
     ("too_early", "So far the {nodes} nodes are enough, but it takes a week of history to say whether their number is right."),
     ("alone", "If the only node is lost, nobody can sign in, and all sessions end"),
@@ -34,7 +34,7 @@ pub const ENGLISH: &[(&str, &str)] = &[
     ("first_processor", "The processors that the worst loss leaves run out first,"),
     ("first_sessions", "The room for sessions runs out first,"),
     ("first_memory", "Memory runs out first,"),
-    ("when_now", "as the last week has already shown"),
+    ("when_now", "as the peak has already shown"),
     ("when_soon", "within two weeks"),
     ("when_weeks", "in about {weeks} weeks"),
     ("remedy_processor", "."),
@@ -160,7 +160,8 @@ pub fn basis(advice: &Advice) -> Vec<Phrase> {
 }
 
 fn size(advice: &Advice) -> Vec<Phrase> {
-    let nodes = advice.nodes.len();
+    let there = advice.nodes.iter();
+    let nodes = there.filter(|one| one.source != Source::NoAnswer).count();
     let key = match advice.verdict {
         Verdict::Keep if nodes == 3 => "keep_three",
         Verdict::Keep => "keep",

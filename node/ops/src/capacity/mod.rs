@@ -185,7 +185,10 @@ impl Recorder {
         let ready = peers
             .iter()
             .filter(|peer| state_of(peer.phase, peer.there) == "ready");
-        let sessions = handle.store().gauges().tickets(TicketKind::Tgt);
+        // A node also refuses sign-ins when it holds twice its limit, ended sessions included.
+        let gauges = handle.store().gauges();
+        let held = gauges.held(TicketKind::Tgt);
+        let sessions = gauges.tickets(TicketKind::Tgt).max(held / 2);
         let memory = machine::resident_memory().unwrap_or_default() >> 20;
         self.0.peaks.raise(Hour {
             hour: Hour::of(handle.date_now()),
