@@ -146,8 +146,10 @@ fn make(demo: &Demo) -> Key {
         let pairs = fields
             .iter()
             .map(|(name, value)| format!("{name}={}", encode(value)));
+        let cookies = jane.cookie_header().expect("a session");
         let headers = [
             ("origin", origin),
+            ("cookie", &cookies),
             ("content-type", "application/x-www-form-urlencoded"),
         ];
         jane.post_text(

@@ -179,7 +179,7 @@ impl Person {
         self.get(&login_url(base, service)).ticket()
     }
 
-    fn cookie_header(&self) -> Option<String> {
+    pub(crate) fn cookie_header(&self) -> Option<String> {
         let pairs: Vec<String> = self
             .cookies
             .iter()

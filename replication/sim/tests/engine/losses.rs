@@ -89,7 +89,7 @@ fn a_comparison_that_breaks_off_is_made_with_the_next_peer() {
 #[test]
 fn what_the_only_heir_has_passed_on_before_its_own_death_reaches_all() {
     for seed in 0..10 {
-        let (mut world, session) = dies_halfway(4, 1, seed);
+        let (mut world, session, _) = dies_halfway(4, 1, seed);
         world.cut(0, 2);
         (0..3).for_each(|node| world.notice(node));
         world.until("node 1 has it", |w| has(w, 1, &session));
