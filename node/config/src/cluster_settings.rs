@@ -77,7 +77,12 @@ pub enum Unfit {
 /// The key does not exist, or belongs to each node.
 pub fn written(key: &str, typed: &str) -> Result<String, Unfit> {
     let spec = shareable(key).map_err(Unfit::Wrong)?;
-    Ok((spec.typed)(typed).to_string())
+    let (value, text) = ((spec.typed)(typed), typed.trim());
+    // The bracket would become a part of the first item.
+    if value.is_array() && text.starts_with('[') && !text.contains(']') {
+        return Err(Unfit::Wrong(format!("{key}: the list lacks its closing ]")));
+    }
+    Ok(value.to_string())
 }
 
 /// Refuses a key that cannot be shared, with the one that is probably meant.

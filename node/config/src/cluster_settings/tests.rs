@@ -200,6 +200,7 @@ fn a_value_is_written_as_people_type_it() {
         judge(&own, &Settings::new(), key, Some(&written)).unwrap();
     }
     assert!(written("node.name", "a").is_err());
+    assert!(written("passkeys.allowed", r#"["jdoe", "asmith""#).is_err());
 }
 
 /// What differs between hosts cannot be shared: addresses, paths, certificates, and what a node is.
