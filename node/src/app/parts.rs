@@ -129,6 +129,7 @@ impl Shared {
             documents::judge(documents, &live, &checked.services, &checked.web);
         }
         let registry = metrics.registry();
+        let upstreams = Upstreams::new(checked.upstreams.clone(), registry);
         let calls = OutboundMetrics::register(registry).map_err(AppError::metrics)?;
         let outbound = Outbound::new(live.clone(), checked.trust.clone(), calls);
         let limit = LimitMetrics::register(registry).map_err(AppError::metrics)?;
@@ -151,23 +152,16 @@ impl Shared {
             metrics: SloMetrics::register(registry).map_err(AppError::metrics)?,
             letters: vec![Arc::new(saml.clone()), Arc::new(oidc.clone())],
         });
-        let parts = keys::Parts {
-            handle: handle.clone(),
-            live: live.clone(),
-            rng: rng.clone(),
-            documents: documents.clone(),
-        };
+        let parts = key_parts(&handle, &live, &rng, documents.as_ref());
         let keys = Keeper::start(checked.keys.clone(), parts, registry);
-        let recorder = documents
-            .as_ref()
-            .map(|_| recorder(checked, &live, &audit, (&handle, &metrics)));
+        let record = |_| recorder(checked, &live, &audit, (&handle, &metrics));
+        let recorder = documents.as_ref().map(record);
         Ok(Self {
             recorder: recorder.transpose()?,
             keys: keys.map_err(AppError::metrics)?,
             snapshots: Snapshots::new(&live.load(), handle.clone(), rng.clone()),
             people: People::new(checked, registry),
-            upstreams: Upstreams::new(checked.upstreams.clone(), registry)
-                .map_err(AppError::metrics)?,
+            upstreams: upstreams.map_err(AppError::metrics)?,
             doctor: doctor(&live, questions.as_ref(), checked, (&handle, &metrics)),
             live,
             handle,
@@ -188,6 +182,20 @@ impl Shared {
             logging: base.logging,
             mail_pauses: base.mail_pauses,
         })
+    }
+}
+
+fn key_parts(
+    handle: &Handle,
+    live: &Live,
+    rng: &Rng,
+    documents: Option<&Documents>,
+) -> keys::Parts {
+    keys::Parts {
+        handle: handle.clone(),
+        live: live.clone(),
+        rng: rng.clone(),
+        documents: documents.cloned(),
     }
 }
 

@@ -67,8 +67,7 @@ impl Routers {
             ..
         } = shared;
         let registry = metrics.registry();
-        let config = &checked.loaded.config;
-        let people = &shared.people;
+        let (config, people) = (&checked.loaded.config, &shared.people);
         let throttle = Throttle::new(handle.clone(), live.clone(), &people.handlers, registry)
             .map_err(AppError::metrics)?;
         let authn = Chain::new(&people.handlers, &people.sources, registry);
@@ -88,8 +87,7 @@ impl Routers {
             slo: slo.clone(),
             under_way: UnderWay::register(registry).map_err(AppError::metrics)?,
         });
-        let sso = sso.with_factors(factors.clone());
-        let sso = with_protocols(sso, shared);
+        let sso = with_protocols(sso.with_factors(factors.clone()), shared);
         let requests = RequestMetrics::register(registry).map_err(AppError::metrics)?;
         let health = Health::new(handle.clone())
             .with_degraded(metrics.degraded.clone())

@@ -71,13 +71,13 @@ fn trial(house: &House, (node, user): (&Node, &str), more: &[&str]) -> Said {
     let mut lines = BufReader::new(child.stderr.take().unwrap())
         .lines()
         .map(Result::unwrap);
+    let mut before = Vec::new();
     let link = lines.find_map(|line| {
-        Some(format!(
-            "{HOST}{}",
-            line.strip_prefix(&format!("castor: {HOST}"))?
-        ))
+        before.push(line.clone());
+        let rest = line.strip_prefix(&format!("castor: {HOST}"))?;
+        Some(format!("{HOST}{rest}"))
     });
-    open(node, &link.unwrap(), user);
+    open(node, &link.unwrap_or_else(|| panic!("{before:?}")), user);
     let err = lines.collect::<Vec<_>>().join("\n");
     let output = child.wait_with_output().unwrap();
     Said {

@@ -114,7 +114,8 @@ fn every_endpoint_for_operators_is_documented() {
         &paths(section(&page, "\n## State of the node")),
     );
 
-    let admin = ["mod", "owners"].map(|file| read(&format!("node/operators/src/admin/{file}.rs")));
+    let admin = ["mod", "owners", "upstreams"]
+        .map(|file| read(&format!("node/operators/src/admin/{file}.rs")));
     let admin = admin.concat();
     let served = owned(between(&admin, "\"/admin/v1", "\""));
     same(
@@ -195,9 +196,11 @@ fn every_key_that_a_page_names_exists() {
         .filter_map(|key| key.split('.').next())
         .collect();
     assert!(sections.len() > 10, "{sections:?}");
+    // The keys within the table of a provider have their own page.
+    let of_providers = first_cells(&read("docs/operating/upstream.md"));
     let exists = |name: &str| {
         let in_file = name.strip_suffix("_file").unwrap_or(name);
-        let mut all = keys.iter();
+        let mut all = keys.iter().chain(&of_providers);
         all.any(|key| key == name || key == in_file || key.starts_with(&format!("{name}.")))
     };
     let mut seen = 0;

@@ -6,7 +6,7 @@ use crate::source::{File, Repository};
 
 /// The crates below `node/`, from the bottom up. Each may name those above it in this list, `castor-proto` and
 /// `castor-replication`.
-const NODE: [&str; 20] = [
+const NODE: [&str; 21] = [
     "castor-documents",
     "castor-factors",
     "castor-ldap",
@@ -21,6 +21,7 @@ const NODE: [&str; 20] = [
     "castor-web",
     "castor-cluster",
     "castor-metadata",
+    "castor-upstream",
     "castor-preflight",
     "castor-commands",
     "castor-demo",

@@ -237,7 +237,9 @@ fn missing_history_is_named_and_does_not_make_the_load_look_lighter() {
         let advice = judge(&cluster);
         assert!(advice.basis.join(" ").contains(says), "{:?}", advice.basis);
         assert_eq!(peak(&advice, Figure::SignIns).peak, 1_800.0, "{says}");
-        assert_eq!(words::percent(advice.node_loss.unwrap().share), 30, "{says}");
+        // A silent node counts as lost already.
+        let share = if says.starts_with("No answer") { 60 } else { 30 };
+        assert_eq!(words::percent(advice.node_loss.unwrap().share), share, "{says}");
     }
 }
 

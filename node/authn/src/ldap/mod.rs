@@ -100,16 +100,9 @@ impl LdapAuthenticator {
         let named_by = named_by.into_iter().map(str::to_owned).collect();
         let mut fetched: Vec<String> = attributes.iter().map(|(here, _)| here.clone()).collect();
         fetched.push(settings.user_name.clone());
-        fetched.extend(
-            [
-                &expiry::ATTRIBUTES[..],
-                &expiry::ENDS,
-                &expiry::RESETS.map(|(name, _)| name),
-            ]
-            .concat()
-            .into_iter()
-            .map(str::to_owned),
-        );
+        let resets = expiry::RESETS.map(|(name, _)| name);
+        let states = [&expiry::ATTRIBUTES[..], &expiry::ENDS, &resets].concat();
+        fetched.extend(states.into_iter().map(str::to_owned));
         let ids = ids(settings);
         // Such attributes come only if they are asked for by name.
         fetched.extend(ids.iter().cloned());

@@ -209,7 +209,7 @@ async fn a_logout_token_ends_its_session() {
     };
     for (what, token, expected) in [
         ("nothing", String::new(), 400),
-        ("an id_token", signed(Kind::IdToken, &claims), 400),
+        ("an id_token", signed(Kind::IdToken, &stage.claims()), 400),
         ("another purpose", changed("events", json!({})), 400),
         ("with a nonce", changed("nonce", json!("n")), 400),
         ("another session", changed("sid", json!("s2")), 200),

@@ -9,6 +9,7 @@ use castor_authn::throttle::Attempt;
 use castor_authn::{Credential, Decision, NewPassword, Notice, Rejection, Throttled, Weakness};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::factors::without_marks;
+use castor_web::pages::AccountState;
 
 /// The result of a check of credentials.
 pub(crate) enum Judged {
@@ -219,6 +220,24 @@ impl RequestContext<'_> {
             self.audit_refusal(Action::ThrottledLoginAttempt, Some(&who), what, why);
         }
         admitted
+    }
+}
+
+/// What the page says about the state of an account.
+pub(super) fn state_of(rejection: Rejection) -> AccountState {
+    match rejection {
+        Rejection::PasswordExpired => AccountState::PasswordExpired,
+        Rejection::MustChange => AccountState::MustChange,
+        Rejection::AccountEnded => AccountState::Ended,
+        Rejection::Locked => AccountState::Locked,
+        Rejection::OutsideHours => AccountState::OutsideHours,
+        Rejection::NotHere => AccountState::NotHere,
+        Rejection::Disabled
+        | Rejection::NoPassword
+        | Rejection::NotAllowed
+        | Rejection::WrongPassword
+        | Rejection::UnknownUser
+        | Rejection::Ambiguous => AccountState::Disabled,
     }
 }
 

@@ -12,17 +12,17 @@ use super::factor::Proof;
 use super::let_in::{Authenticated, PageBefore, Wishes};
 use super::passkey::Signed;
 use super::password::NewPasswordForm;
-use crate::sign_in::credentials::Judged;
+use crate::sign_in::credentials::{Judged, state_of};
 use crate::sign_in::request::{HttpRequest, RequestContext, set_retry_after};
 use crate::sign_in::target::LoginRefusal;
-use castor_authn::{Rejection, Throttled};
+use castor_authn::Throttled;
 use castor_ops::audit::{self, Action, Why};
 use castor_services::factors::Factor;
 use castor_web::client_ip;
 use castor_web::flow::FlowState;
 use castor_web::form::{self, Form, FormError};
 use castor_web::origin::{self, Origin};
-use castor_web::pages::{AccountState, ConsentPage, ErrorKind, FactorField, Failure, NotTaken};
+use castor_web::pages::{ConsentPage, ErrorKind, FactorField, Failure, NotTaken};
 
 /// A parsed form.
 struct Submitted {
@@ -297,24 +297,6 @@ impl RequestContext<'_> {
             }
             Judged::NotNow => self.error(ErrorKind::Busy),
         }
-    }
-}
-
-/// What the page says about the state of an account.
-pub(super) fn state_of(rejection: Rejection) -> AccountState {
-    match rejection {
-        Rejection::PasswordExpired => AccountState::PasswordExpired,
-        Rejection::MustChange => AccountState::MustChange,
-        Rejection::AccountEnded => AccountState::Ended,
-        Rejection::Locked => AccountState::Locked,
-        Rejection::OutsideHours => AccountState::OutsideHours,
-        Rejection::NotHere => AccountState::NotHere,
-        Rejection::Disabled
-        | Rejection::NoPassword
-        | Rejection::NotAllowed
-        | Rejection::WrongPassword
-        | Rejection::UnknownUser
-        | Rejection::Ambiguous => AccountState::Disabled,
     }
 }
 

@@ -68,6 +68,8 @@ pub(super) enum PageBefore {
     Factor(FactorNotice),
 }
 
+const OFFER: PageBefore = PageBefore::Factor(FactorNotice::Passkey);
+
 impl RequestContext<'_> {
     /// Starts the session of a user who has shown everything that is needed, and goes on.
     pub(super) async fn let_in(&self, asked: &LoginRequest, known: Authenticated) -> Response {
@@ -80,9 +82,8 @@ impl RequestContext<'_> {
             ..
         } = known;
         let who = principal.id.clone();
-        let is_offered =
-            told.is_none() && earlier.is_none() && self.offers_passkey(asked, &principal);
-        let told = told.or(is_offered.then_some(PageBefore::Factor(FactorNotice::Passkey)));
+        let is_offered = || earlier.is_none() && self.offers_passkey(asked, &principal);
+        let told = told.or_else(|| is_offered().then_some(OFFER));
         let earlier = earlier.or_else(|| self.proved_earlier(&principal));
         let has_shown_own = is_shown(&principal) && !upstream::has_proved_factor(&principal);
         if let Some(factors) = self.sso.factors.as_ref().filter(|_| has_shown_own) {

@@ -13,7 +13,7 @@ use super::let_in::{Authenticated, PageBefore, Wishes};
 use super::upstream::Choose;
 use crate::factors::kinds::key::relying_party;
 use crate::factors::{Factors, Record, Shown};
-use crate::sign_in::credentials::reason_of;
+use crate::sign_in::credentials::{reason_of, state_of};
 use crate::sign_in::factor_policy::is_site;
 use crate::sign_in::request::{RequestContext, set_retry_after};
 use castor_authn::{Admission, Admitted, Rejection, Throttled};
@@ -300,7 +300,7 @@ impl RequestContext<'_> {
                 return Err(Denial::unknown("its owner is gone, or has another id"));
             }
             Admission::No(rejection) => {
-                let failure = Failure::Account(super::accept::state_of(rejection));
+                let failure = Failure::Account(state_of(rejection));
                 let (reason, what) = (reason_of(rejection), rejection.as_str());
                 return Err(Denial::new(failure, reason, what));
             }
