@@ -7,6 +7,7 @@ CARGO ?= cargo
 DEMO_DIR ?= castor-demo
 FAULTS ?= all
 SEEDS ?= 200
+THIRTY ?= 2
 TURMOIL_SECONDS ?= 60
 # The revision that `castor status` and castor_build_info show.
 REVISION = $(or $(CASTOR_REVISION),$(shell git describe --always --dirty --abbrev=12 2>/dev/null),unknown)
@@ -55,7 +56,10 @@ clients: ## signs in with clients of OpenID Connect that others wrote, while nod
 	@.ci/install-tools clients
 	CASTOR_REVISION=$(REVISION) $(CARGO) build --locked --package castor-node $(AS_TESTED)
 	@target/clients-venv/bin/python node/tests/clients/run.py $(TARGET)/debug/castor $(CLIENTS)
-	$(if $(CLIENTS),,CASTOR_REVISION=$(REVISION) $(CARGO) test --locked --package castor-node $(AS_TESTED) --test it -- --ignored oidc::)
+	$(if $(CLIENTS),,@target/clients-venv/bin/python node/tests/clients/duo.py $(TARGET)/debug/castor)
+	$(if $(CLIENTS),,@target/clients-venv/bin/python -B node/tests/clients/upstream.py $(TARGET)/debug/castor)
+	$(if $(CLIENTS),,CASTOR_REVISION=$(REVISION) $(CARGO) test --locked --package castor-node $(AS_TESTED) --test it -- --ignored oidc:: passkeys::)
+	$(if $(CLIENTS),,CASTOR_REVISION=$(REVISION) $(CARGO) test --locked --package castor-node $(AS_TESTED) --test system -- --ignored passkeys::)
 
 .PHONY: install-tools
 install-tools: ## what the tests need beside Rust: nginx, Chromium, client software of others
@@ -90,8 +94,9 @@ fix: ## what verify would complain about and a machine can mend: formatting, sim
 	$(CARGO) fmt --all
 
 .PHONY: sim
-sim: ## simulated clusters under faults: SEEDS=200 of them, or SEED=n for one again
+sim: ## simulated clusters under faults: SEEDS=200 small ones and THIRTY=2 of thirty nodes, or SEED=n for one again
 	$(CARGO) run $(SIMULATOR) -- $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
+	$(if $(SEED),,$(CARGO) run $(SIMULATOR) -- --thirty --seeds $(THIRTY))
 
 .PHONY: mutants
 mutants: ## plants one defect after another in the engine; the simulation must find each
@@ -174,12 +179,12 @@ bench-growth: ## what the same load costs clusters of 1, 3, 5 and 9 nodes on thi
 	$(TARGET)/release/castor-loadtest bench growth --castor $(TARGET)/release/castor --folder $(TARGET)/growth --json $(TARGET)/growth.json --html $(TARGET)/growth.html
 
 .PHONY: package
-package: ## archive, .deb, .rpm and container image of the release build, in target/package
+package: ## archive, .deb, .rpm and container image of a plain build, in target/package
 	$(RELEASE)
 	@.ci/build-packages $(TARGET)/release
 
 .PHONY: package-profiled
-package-profiled: ## the same, built by a profile of itself under load: faster, and takes three quarters of an hour
+package-profiled: ## the same for a release, built by a profile of itself under load: faster, and takes three quarters of an hour
 	@.ci/install-tools profiled
 	CASTOR_REVISION=$(REVISION) CARGO="$(CARGO)" .ci/portable .ci/profiled
 	@.ci/build-packages $(TARGET)/profiled/release

@@ -5,6 +5,7 @@
 
 pub mod accounts;
 pub mod backup;
+pub mod capacity;
 pub mod decisions;
 pub mod doctor;
 pub mod documents;
@@ -23,6 +24,7 @@ pub mod settings;
 pub mod status;
 pub mod throttles;
 pub mod tokens;
+pub mod upstream;
 
 use serde::{Deserialize, Deserializer, Serialize};
 

@@ -17,6 +17,9 @@ pub struct Status {
     pub version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
+    /// `profiled` or `plain`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wire: Option<u16>,
     pub state: String,
@@ -103,6 +106,9 @@ pub struct Member {
     /// Whether it is the asked node.
     #[serde(rename = "self", skip_serializing_if = "Option::is_none")]
     pub is_self: Option<bool>,
+    /// `profiled` or `plain`; absent if it has not told, as a dead node or an older release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -123,6 +129,14 @@ pub struct Member {
     pub clock_offset_seconds: Option<Option<f64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub round_trip_seconds: Option<Option<f64>>,
+}
+
+impl Member {
+    /// Sorts names as people count: `cas2` comes before `cas10`.
+    pub fn order(&self) -> (&str, usize, &str) {
+        let stem = self.node.trim_end_matches(|c: char| c.is_ascii_digit());
+        (stem, self.node.len(), &self.node)
+    }
 }
 
 /// The status at the socket of the help desk, and what every status begins with.

@@ -16,6 +16,8 @@ fn read_all(text: &str) {
     reads::<accounts::Unknown>(text);
     reads::<backup::Preview>(text);
     reads::<backup::Foreseen>(text);
+    reads::<capacity::Advice>(text);
+    reads::<capacity::History>(text);
     reads::<doctor::Picture>(text);
     reads::<documents::Documents>(text);
     reads::<documents::Versions>(text);
@@ -56,6 +58,9 @@ fn read_all(text: &str) {
     reads::<saml::Changed>(text);
     reads::<saml::SamlTrial>(text);
     reads::<saml::Imported>(text);
+    reads::<upstream::UpstreamList>(text);
+    reads::<upstream::TrialAnswer>(text);
+    reads::<doctor::NodeUpstreams>(text);
     reads::<sessions::Sessions>(text);
     reads::<sessions::Session>(text);
     reads::<sessions::Ended>(text);

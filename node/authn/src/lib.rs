@@ -132,6 +132,8 @@ pub struct AccountDetails {
     pub identity: Identity,
     /// A notice about the password.
     pub notice: Option<Notice>,
+    /// Whether the password must be changed. Only an admission says so: a sign-in with that password is refused.
+    pub must_change: bool,
 }
 
 impl Verdict {
@@ -219,6 +221,11 @@ pub trait Authenticator: Send + Sync {
         Box::pin(async { Some(false) })
     }
 
+    /// The same for any spelling of the name, and for people whom a filter leaves out.
+    fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+        self.knows(username)
+    }
+
     /// Whether the user with this name went from here with so many others that the source may be incomplete.
     fn misses(&self, _username: &str) -> bool {
         false
@@ -293,7 +300,8 @@ impl std::fmt::Debug for Chain {
 impl Chain {
     /// The name of a handler, as it has it itself.
     pub fn handler(&self, name: &str) -> Option<&'static str> {
-        let mut names = self.handlers.iter().map(|handler| handler.name());
+        let names = self.handlers.iter().map(|handler| handler.name());
+        let mut names = names.chain([castor_config::upstream::HANDLER]);
         names.find(|known| *known == name)
     }
 
@@ -580,13 +588,14 @@ mod tests {
         let known = AccountDetails {
             identity: Identity::new("second", "4711"),
             notice: None,
+            must_change: false,
         };
         let yes = || Verdict::Accepted(person.clone(), known.clone());
         let unknown = || Verdict::Rejected(Rejection::UnknownUser);
         let disabled = || Verdict::Rejected(Rejection::Disabled);
         let admitted = Admission::Yes(Box::new(Admitted {
             principal: person.clone(),
-            identity: Identity::Id("second:4711".into()),
+            details: known.clone(),
             handler: "second",
             without: vec![],
         }));

@@ -16,6 +16,7 @@ pub mod clock;
 mod cluster;
 pub mod cluster_settings;
 mod console;
+mod duo;
 mod factors;
 pub mod federation;
 pub mod files;
@@ -31,6 +32,7 @@ mod notice;
 mod oidc;
 mod ops;
 mod outbound;
+mod passkeys;
 pub mod percent;
 pub mod reference;
 mod saml;
@@ -40,6 +42,7 @@ pub mod source;
 pub mod text;
 mod tickets;
 pub mod types;
+pub mod upstream;
 mod validation;
 pub mod value;
 mod web;
@@ -56,6 +59,7 @@ pub use authn::{Authn, AuthnFile, AuthnPassword, AuthnThrottle};
 pub use cluster::Cluster;
 pub use cluster_settings::{Settings, Shared, Unfit};
 pub use console::{Console, Operator};
+pub use duo::{DuoHost, FactorsDuo};
 pub use factors::Factors;
 pub use federation::Federation;
 pub use http::{Http, HttpTls};
@@ -69,6 +73,7 @@ pub use notice::{Moment, Note, WebNotice, WebNoticeText};
 pub use oidc::{Assigned, Oidc};
 pub use ops::Ops;
 pub use outbound::{HostSuffix, Outbound, ProxyUrl};
+pub use passkeys::Passkeys;
 pub use saml::{AttributeValue, AttributeValues, Saml, SubjectId};
 pub use services::Services;
 pub use source::Sources;
@@ -108,6 +113,8 @@ section! {
         authn: Authn,
         /// What people show besides their password.
         factors: Factors,
+        /// Who needs no password.
+        passkeys: Passkeys,
         /// Which applications may ask.
         services: Services,
         /// What happens after signing out.
@@ -214,8 +221,14 @@ impl Config {
         self.outbound.check(reader);
         self.audit.check(reader);
         self.mail.check(reader);
+        self.passkeys.check(reader, self);
         self.web.notice.check(reader);
         let public_url = self.http.public_url.as_ref();
+        if public_url.is_none() && !self.authn.upstream.0.is_empty() {
+            let says =
+                "must be set, because the providers in authn.upstream send people back to it";
+            reader.note_key("http.public_url", says);
+        }
         self.factors
             .check(reader, self.voters().is_empty(), public_url);
     }

@@ -158,7 +158,7 @@ impl DemoFolder {
         cluster_json::remove(&dir);
         let (clock, rng) = (Clock::system(), Rng::system());
         let state = State::load_or_create(&dir, args.nodes, args.is_local(), &rng)?;
-        let count = args.nodes.map_or(state.nodes.len(), usize::from);
+        let count = state.started;
         let all: Vec<NodeFiles> = state
             .nodes
             .iter()
@@ -224,7 +224,7 @@ impl DemoFolder {
             parts.nginx = Some(nginx);
         }
         let front = self.front_url(args);
-        until_answers(&fetch, &format!("{front}/login")).await?;
+        until_answers(&fetch, &format!("{front}/login?choose=password")).await?;
         let (key, factors, nodes_by_tag) = tokio::join!(
             signing_keys::provide(&fetch, &self.nodes),
             self.factors(args, &front, &fetch),

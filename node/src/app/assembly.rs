@@ -9,6 +9,7 @@ use super::parts::{Base, Shared};
 use super::routers::Routers;
 use super::saml::Sources;
 use super::{AppError, absent, directories, documents, leavers, reloads};
+use castor_config::clock;
 use castor_ops::reload::Reloader;
 use castor_preflight::Checked;
 
@@ -43,7 +44,7 @@ impl Assembly {
     }
 
     /// Answers the other nodes, and starts the tasks that end the sessions of users who have left, tell the other nodes about
-    /// this one, take back the sessions that were kept over a stop, and put changed documents in force.
+    /// this one, take back the sessions that were kept over a stop, put changed documents in force, and keep its peaks.
     pub fn start_tasks(&self, checked: &Checked) -> Vec<JoinHandle<()>> {
         let Self {
             shared,
@@ -57,7 +58,11 @@ impl Assembly {
         let changes = shared.people.directories.changes();
         let troubles = directories::Troubles::new(&shared.metrics.degraded);
         let absent = absent::follow_all(changes, operators.clone(), handle.clone(), troubles);
-        let leavers = leavers::follow(&checked.users, operators.clone(), handle);
+        let leavers = leavers::follow(
+            &checked.users,
+            (operators.clone(), routers.sso.factors.clone()),
+            handle,
+        );
         let doctor = tokio::spawn(shared.doctor.clone().follow());
         let kept = tokio::spawn(shared.snapshots.clone().take_back());
         let saml = Sources::new(shared, checked.services.registry());
@@ -72,7 +77,24 @@ impl Assembly {
                 saml.clone(),
             ))
         });
-        let others = [absent, leavers, doctor, kept, follows];
-        documents.chain(others).collect()
+        let tickets = shared.tickets.clone();
+        let now = move || clock::timestamp(tickets.date_now());
+        let upstreams = tokio::spawn(
+            shared
+                .upstreams
+                .clone()
+                .follow(shared.outbound.clone(), now),
+        );
+        let others = [absent, leavers, doctor, kept, follows, upstreams];
+        let peaks = shared
+            .recorder
+            .clone()
+            .map(|recorder| tokio::spawn(recorder.follow()));
+        let advice = tokio::spawn(operators.clone().follow_capacity());
+        documents
+            .chain(others)
+            .chain(peaks)
+            .chain([advice])
+            .collect()
     }
 }

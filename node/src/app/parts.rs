@@ -18,6 +18,7 @@ use castor_config::clock::{Clock, Rng};
 use castor_metadata::{Network, Providers};
 use castor_operators::admin::Doctor;
 use castor_ops::audit::Audit;
+use castor_ops::capacity::{self, Recorder};
 use castor_ops::logging::Logging;
 use castor_ops::metrics::Metrics;
 use castor_ops::outbound::{Outbound, OutboundMetrics};
@@ -26,6 +27,7 @@ use castor_preflight::Checked;
 use castor_sso::oidc::Oidc;
 use castor_sso::saml::Saml;
 use castor_sso::slo::{self, Slo, SloMetrics};
+use castor_upstream::Upstreams;
 
 /// The parts that several modules share.
 #[derive(Debug)]
@@ -40,6 +42,8 @@ pub struct Shared {
     pub tls: Option<TlsAcceptor>,
     /// The handlers and sources of attributes in force.
     pub people: People,
+    /// Other providers at which people sign in.
+    pub upstreams: Upstreams,
     /// Tickets.
     pub tickets: Tickets,
     /// The keys of the cluster.
@@ -64,6 +68,8 @@ pub struct Shared {
     pub slo: Slo,
     /// What `castor doctor` asks.
     pub doctor: Doctor,
+    /// The hourly peaks of this node; absent in the simulated network, which has no disk.
+    pub recorder: Option<Recorder>,
     /// What is missing from the users file and the folder of definitions.
     pub lists: Lists,
     /// The documents of the cluster; absent in the simulated network, which has no disk.
@@ -123,6 +129,7 @@ impl Shared {
             documents::judge(documents, &live, &checked.services, &checked.web);
         }
         let registry = metrics.registry();
+        let upstreams = Upstreams::new(checked.upstreams.clone(), registry);
         let calls = OutboundMetrics::register(registry).map_err(AppError::metrics)?;
         let outbound = Outbound::new(live.clone(), checked.trust.clone(), calls);
         let limit = LimitMetrics::register(registry).map_err(AppError::metrics)?;
@@ -145,17 +152,16 @@ impl Shared {
             metrics: SloMetrics::register(registry).map_err(AppError::metrics)?,
             letters: vec![Arc::new(saml.clone()), Arc::new(oidc.clone())],
         });
-        let parts = keys::Parts {
-            handle: handle.clone(),
-            live: live.clone(),
-            rng: rng.clone(),
-            documents: documents.clone(),
-        };
+        let parts = key_parts(&handle, &live, &rng, documents.as_ref());
         let keys = Keeper::start(checked.keys.clone(), parts, registry);
+        let record = |_| recorder(checked, &live, &audit, (&handle, &metrics));
+        let recorder = documents.as_ref().map(record);
         Ok(Self {
+            recorder: recorder.transpose()?,
             keys: keys.map_err(AppError::metrics)?,
             snapshots: Snapshots::new(&live.load(), handle.clone(), rng.clone()),
             people: People::new(checked, registry),
+            upstreams: upstreams.map_err(AppError::metrics)?,
             doctor: doctor(&live, questions.as_ref(), checked, (&handle, &metrics)),
             live,
             handle,
@@ -177,6 +183,35 @@ impl Shared {
             mail_pauses: base.mail_pauses,
         })
     }
+}
+
+fn key_parts(
+    handle: &Handle,
+    live: &Live,
+    rng: &Rng,
+    documents: Option<&Documents>,
+) -> keys::Parts {
+    keys::Parts {
+        handle: handle.clone(),
+        live: live.clone(),
+        rng: rng.clone(),
+        documents: documents.cloned(),
+    }
+}
+
+fn recorder(
+    checked: &Checked,
+    live: &Live,
+    audit: &Audit,
+    (handle, metrics): (&Handle, &Metrics),
+) -> Result<Recorder, AppError> {
+    let parts = capacity::Parts {
+        handle: handle.clone(),
+        live: live.clone(),
+        audit: audit.clone(),
+        passwords: checked.users.hash_time().clone(),
+    };
+    Recorder::open(parts, metrics.registry()).map_err(AppError::metrics)
 }
 
 fn doctor(

@@ -67,8 +67,7 @@ impl Routers {
             ..
         } = shared;
         let registry = metrics.registry();
-        let config = &checked.loaded.config;
-        let people = &shared.people;
+        let (config, people) = (&checked.loaded.config, &shared.people);
         let throttle = Throttle::new(handle.clone(), live.clone(), &people.handlers, registry)
             .map_err(AppError::metrics)?;
         let authn = Chain::new(&people.handlers, &people.sources, registry);
@@ -79,6 +78,7 @@ impl Routers {
             web: Arc::clone(&checked.web),
             services: checked.services.registry(),
             authn,
+            upstreams: shared.upstreams.clone(),
             throttle: throttle.clone(),
             tickets: tickets.clone(),
             audit: audit.clone(),
@@ -87,8 +87,7 @@ impl Routers {
             slo: slo.clone(),
             under_way: UnderWay::register(registry).map_err(AppError::metrics)?,
         });
-        let sso = sso.with_factors(factors.clone());
-        let sso = with_protocols(sso, shared);
+        let sso = with_protocols(sso.with_factors(factors.clone()), shared);
         let requests = RequestMetrics::register(registry).map_err(AppError::metrics)?;
         let health = Health::new(handle.clone())
             .with_degraded(metrics.degraded.clone())
@@ -98,6 +97,7 @@ impl Routers {
         let admin = operators(config, shared, throttle, &sso.services)
             .with_health(health.clone())
             .with_factors(factors)
+            .with_upstreams(&sso)
             .with_people(sso.authn.handlers());
         let actuator = Actuator::new(actuator::Parts {
             admin: admin.clone(),
@@ -192,6 +192,7 @@ fn operators(
     .with_doctor(shared.doctor.clone())
     .with_documents(shared.documents.clone())
     .with_questions(shared.questions.clone())
+    .with_recorder(shared.recorder.clone())
     .with_saml(
         saml_report(shared),
         saml_trial(shared, Arc::clone(services)),

@@ -10,12 +10,14 @@
 )]
 
 mod actuator;
+mod capacity;
 mod federation;
 mod help_desk;
 mod lists;
 mod mistakes;
 mod stored;
 mod support;
+mod upstream_commands;
 
 use std::process::Command;
 

@@ -15,7 +15,7 @@ const TEMPLATES_MAX: usize = 64;
 /// Most instructions of one page; the built-in pages need a few hundred.
 const FUEL: u64 = 100_000;
 
-const BUILT_IN: [(&str, &str); 18] = [
+const BUILT_IN: [(&str, &str); 25] = [
     ("base.html", include_str!("../templates/base.html")),
     ("facts.html", include_str!("../templates/facts.html")),
     ("login.html", include_str!("../templates/login.html")),
@@ -29,6 +29,7 @@ const BUILT_IN: [(&str, &str); 18] = [
     ),
     ("device.html", include_str!("../templates/device.html")),
     ("sign_out.html", include_str!("../templates/sign_out.html")),
+    ("duo.html", include_str!("../templates/duo.html")),
     ("factor.html", include_str!("../templates/factor.html")),
     (
         "factor_notice.html",
@@ -54,6 +55,18 @@ const BUILT_IN: [(&str, &str); 18] = [
         "application_error.html",
         include_str!("../templates/application_error.html"),
     ),
+    (
+        "login_head.html",
+        include_str!("../templates/login_head.html"),
+    ),
+    ("choice.html", include_str!("../templates/choice.html")),
+    ("ways.html", include_str!("../templates/ways.html")),
+    ("upstream.html", include_str!("../templates/upstream.html")),
+    (
+        "still_signed_in.html",
+        include_str!("../templates/still_signed_in.html"),
+    ),
+    ("passkey.html", include_str!("../templates/passkey.html")),
     ("post.html", include_str!("../templates/post.html")),
 ];
 

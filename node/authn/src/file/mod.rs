@@ -71,7 +71,7 @@ impl User {
         let identity = self.identity.clone();
         let known = AccountDetails {
             identity,
-            notice: None,
+            ..AccountDetails::default()
         };
         Verdict::Accepted(self.principal.clone(), known)
     }
@@ -296,6 +296,13 @@ impl FileAuthenticator {
     }
 }
 
+impl FileAuthenticator {
+    /// Seconds of processor time that its password hashes have taken.
+    pub fn hash_time(&self) -> &prometheus::Counter {
+        self.pool.spent()
+    }
+}
+
 impl Authenticator for FileAuthenticator {
     fn name(&self) -> &'static str {
         "file"
@@ -385,6 +392,11 @@ impl Authenticator for FileAuthenticator {
             let is_there = users.meant(username, self.ignores_case()).is_some();
             Some(is_there || users.spoilt.contains_key(username))
         })
+    }
+
+    fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+        let is_there = self.users.load().meant(username, true).is_some() || self.misses(username);
+        Box::pin(async move { Some(is_there || self.knows(username).await?) })
     }
 
     fn visit_names(&self, visit: &mut dyn FnMut(&str)) {

@@ -100,12 +100,9 @@ impl LdapAuthenticator {
         let named_by = named_by.into_iter().map(str::to_owned).collect();
         let mut fetched: Vec<String> = attributes.iter().map(|(here, _)| here.clone()).collect();
         fetched.push(settings.user_name.clone());
-        fetched.extend(
-            [expiry::ATTRIBUTES, expiry::ENDS]
-                .concat()
-                .into_iter()
-                .map(str::to_owned),
-        );
+        let resets = expiry::RESETS.map(|(name, _)| name);
+        let states = [&expiry::ATTRIBUTES[..], &expiry::ENDS, &resets].concat();
+        fetched.extend(states.into_iter().map(str::to_owned));
         let ids = ids(settings);
         // Such attributes come only if they are asked for by name.
         fetched.extend(ids.iter().cloned());
@@ -344,7 +341,14 @@ impl LdapAuthenticator {
         match self.principal(person, typed) {
             Some(principal) => {
                 let identity = self.identity(&person.entry);
-                Verdict::Accepted(principal, AccountDetails { identity, notice })
+                Verdict::Accepted(
+                    principal,
+                    AccountDetails {
+                        identity,
+                        notice,
+                        must_change: false,
+                    },
+                )
             }
             None => {
                 tracing::error!(
@@ -479,6 +483,13 @@ impl Authenticator for LdapAuthenticator {
         })
     }
 
+    fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async move {
+            let named = self.directory.with(&self.user_name, Some(username)).await;
+            Some(!named.ok()?.is_empty() || self.knows(username).await?)
+        })
+    }
+
     fn trace<'a>(&'a self, username: &'a str, id: &'a str) -> BoxFuture<'a, Option<Trace>> {
         Box::pin(async move {
             let traced = async {
@@ -523,7 +534,8 @@ impl Authenticator for LdapAuthenticator {
                     let identity = self.identity(&person.entry);
                     let known = AccountDetails {
                         identity,
-                        notice: None,
+                        notice: expiry::notice_without_bind(&person.entry, self.warn_before, now),
+                        must_change: expiry::is_reset(&person.entry, now),
                     };
                     Verdict::Accepted(principal, known)
                 }

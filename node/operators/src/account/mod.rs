@@ -6,6 +6,7 @@
 //! | `page` | what the page shows |
 //! | [`add`] | adds apps and security keys |
 //! | [`registered`] | renames and removes them |
+//! | [`passkeys`] | lets keys work without a password |
 //! | [`needed_factors`] | which of them something demands |
 //! | [`codes`] | makes recovery codes |
 //! | [`applications`] | what applications may learn, and takes it back |
@@ -19,6 +20,7 @@ mod applications;
 mod codes;
 mod needed_factors;
 mod page;
+mod passkeys;
 mod places;
 mod registered;
 
@@ -81,7 +83,7 @@ impl Account {
     /// # Errors
     /// A built-in template or text is wrong, which the tests rule out.
     pub fn new(sso: Arc<Sso>, admin: Admin) -> Result<Self, WebError> {
-        let kinds = Factor::ALL.map(|factor| kinds::of(factor).account_page());
+        let kinds = Factor::OWN.map(|factor| kinds::of(factor).account_page());
         let pages: Vec<_> = kinds.into_iter().chain([(TEMPLATES, TEXTS)]).collect();
         let look = Arc::new(Look::new(&pages)?);
         Ok(Self { sso, admin, look })
@@ -90,7 +92,7 @@ impl Account {
     /// The routes, for the listener of browsers.
     pub fn router(&self) -> Router {
         let mut router = Router::new();
-        for factor in Factor::ALL {
+        for factor in Factor::OWN {
             let place = self.at(&format!("/{}", factor.names().thing));
             let confirm = format!("{place}{}", add::CONFIRM);
             router = router
@@ -106,6 +108,7 @@ impl Account {
             )
             .route(&self.at(registered::RENAME), post(registered::rename))
             .route(&self.at(registered::REMOVE), post(registered::remove))
+            .route(&self.at(passkeys::ALONE), post(passkeys::set_alone))
             .route(&self.at(codes::NEW), post(codes::make))
             .route(&self.at(places::FORGET), post(places::forget))
             .route(&self.at(places::END), post(places::end))
@@ -153,7 +156,6 @@ impl Site for Account {
     ) -> Result<Option<Again>, Box<Response>> {
         let tgt = &change.session.tgt;
         let sso = &request.site.sso;
-        let age = sso.tickets.now().saturating_sub(tgt.authenticated_at);
         let limit = match change.place.ends_with(add::CONFIRM) {
             true => SETUP_MS,
             false => FRESH_MS,
@@ -168,8 +170,10 @@ impl Site for Account {
             .map(|factors| factors.of(&tgt.principal.id));
         let own = change.session.key();
         let is_open = record.is_some_and(|record| record.is_ok_and(|one| one.is_open_to(&own)));
-        let is_good = age <= limit && (is_open || is_shown(&tgt.principal));
-        Ok((!is_good).then_some(Again::Password))
+        match request.age_of_proof(tgt) <= limit && (is_open || is_shown(&tgt.principal)) {
+            true => Ok(None),
+            false => request.prove_again(tgt),
+        }
     }
 
     fn frame(_: &SignedInRequest) -> Value {
@@ -226,7 +230,7 @@ mod tests {
         };
         let [english, german] = TEXTS.map(keys);
         assert_eq!(english, german);
-        for factor in Factor::ALL {
+        for factor in Factor::OWN {
             let [english, german] = kinds::of(factor).account_page().1.map(keys);
             assert_eq!(english, german);
             let thing = factor.names().thing;

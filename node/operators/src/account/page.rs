@@ -7,7 +7,9 @@ use super::SignedInRequest;
 use super::needed_factors::{Demand, is_missed};
 use crate::admin::{Filter, Pick, handle_of};
 use castor_cluster::tickets::Offline;
+use castor_proto::ticket::Principal;
 use castor_services::factors::Factor;
+use castor_services::upstream;
 use castor_sso::factors::kinds;
 use castor_sso::factors::{Browser, Record};
 use castor_web::agent;
@@ -47,6 +49,7 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
         context! {
             handle => handle_of(&ring, &session.entry.key),
             address => session.tgt.client_address.as_str(),
+            provider => provider_of(&request, &session.tgt.principal),
             began => tickets.date(session.tgt.authenticated_at),
             used => tickets.date(session.entry.last_used),
             is_own => session.entry.key == request.session.key(),
@@ -54,7 +57,7 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
         }
     });
     let applications = request.applications().await;
-    let demands = request.demands();
+    let (demands, passkeys) = (request.demands(), request.passkeys(&record).await);
     let asks = |demand: &Demand| {
         context! { by => demand.by.as_deref(), only => demand.only().map(|factor| factor.names().thing) }
     };
@@ -62,23 +65,35 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
         "account.html",
         context! {
             sessions => sessions.collect::<Vec<_>>(),
+            provider => provider_of(&request, &request.session.tgt.principal),
             sessions_total => found.total,
             applications,
+            passkeys,
             demands => demands.iter().map(asks).collect::<Vec<_>>(),
             frozen => !factors.can_change(),
             // What most people choose comes first.
-            kinds => Factor::ALL.iter().rev().map(|factor| kind(&request, &record, &demands, *factor)).collect::<Vec<_>>(),
+            kinds => Factor::OWN.iter().rev().map(|factor| kind(&request, &record, &demands, *factor)).collect::<Vec<_>>(),
             ..of_record(&request, &record),
         },
     )
+}
+
+/// What people call the other provider at which somebody has signed in.
+fn provider_of(request: &SignedInRequest, person: &Principal) -> Option<String> {
+    let name = upstream::provider(person)?;
+    let provider = request.site.sso.upstreams.find(name);
+    Some(provider.map_or_else(|| name.to_owned(), |one| request.context().title_of(&one)))
 }
 
 /// The things of a kind that somebody has, and what they can do with them.
 fn kind(request: &SignedInRequest, record: &Record, demands: &[Demand], factor: Factor) -> Value {
     let kind = kinds::of(factor);
     let rows = kind.things(record).into_iter();
-    let rows =
-        rows.map(|thing| context! { id => thing.id, name => thing.name, since => thing.since });
+    let rows = rows.map(|thing| {
+        let key = record.keys.iter().find(|key| key.credential.id == thing.id);
+        let (alone, used) = (key.map(|key| key.alone), key.and_then(|key| key.used));
+        context! { id => thing.id, name => thing.name, since => thing.since, alone, used }
+    });
     let rows: Vec<_> = rows.collect();
     let had = record.factors();
     let mut left = had.clone();

@@ -11,6 +11,7 @@ mod access;
 mod accounts;
 mod api;
 mod backup;
+mod capacity;
 mod claims;
 mod config;
 mod consents;
@@ -34,6 +35,7 @@ mod saml;
 mod sessions;
 mod throttles;
 mod tokens;
+mod upstreams;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -53,11 +55,13 @@ use castor_cluster::questions::Questions;
 use castor_cluster::snapshot::Snapshots;
 use castor_config::Live;
 use castor_ops::audit::Audit;
+use castor_ops::capacity::Recorder;
 use castor_ops::health::Health;
 use castor_ops::outbound::Outbound;
 use castor_services::Registry;
 use castor_sso::factors::{Factors, Unreadable};
 use castor_sso::saml::Saml;
+use castor_sso::sign_in::Sso;
 use castor_sso::slo::Slo;
 
 pub use access::{Actor, Helper, authorise};
@@ -110,9 +114,12 @@ pub struct Admin {
     /// The same with all their attributes, which say who is an operator.
     chain: Option<Chain>,
     questions: Option<Questions>,
+    recorder: Option<Recorder>,
     saml: Option<SamlReport>,
     saml_trial: Option<RunSamlTrial>,
     federation: Option<federation::Federation>,
+    /// Has the other providers at which people sign in.
+    sso: Option<Arc<Sso>>,
 }
 
 /// Why a request of an operator cannot be done now.
@@ -202,9 +209,11 @@ impl Admin {
             people: Vec::new().into(),
             chain: None,
             questions: None,
+            recorder: None,
             saml: None,
             saml_trial: None,
             federation: None,
+            sso: None,
         }
     }
 
@@ -320,6 +329,7 @@ impl Admin {
             .route("/admin/v1/mail/test", post(mail::test))
             .merge(Self::saml_routes())
             .merge(Self::oidc_routes())
+            .merge(Self::upstream_routes())
             .route("/admin/v1/config", get(config::show))
             .route(
                 "/admin/v1/backup",
@@ -331,6 +341,7 @@ impl Admin {
                 "/admin/v1/backup/preview",
                 post(backup::preview).layer(DefaultBodyLimit::max(backup::BYTES_MAX)),
             )
+            .route("/admin/v1/capacity", get(capacity::show))
             .route("/admin/v1/doctor", get(doctor::picture))
             .route("/admin/v1/drain", post(api::drain))
             .route("/admin/v1/resume", post(api::resume))

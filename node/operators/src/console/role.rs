@@ -14,6 +14,7 @@ use crate::site::{Again, ProvenChange, Site, pending_form};
 use castor_cluster::tickets::Session;
 use castor_config::{self as config, Operator};
 use castor_ops::server::Peer;
+use castor_services::upstream;
 use castor_sso::cas::sites::{CONSOLE, Entry};
 use castor_sso::sign_in::Sso;
 use castor_web::pages::ErrorKind;
@@ -140,7 +141,8 @@ impl Site for Console {
     ) -> Result<Role, Box<Response>> {
         let config = request.context.sso.config.load();
         let person = &session.tgt.principal;
-        let role = Role::of(person, &config.console);
+        let entitled = upstream::for_rights(person, &config.authn.upstream);
+        let role = entitled.and_then(|person| Role::of(&person, &config.console));
         let role = role.ok_or_else(|| Box::new(request.refuse("person", &person.id)))?;
         match page_of(place) {
             // What waits there goes on to its own place.
@@ -160,9 +162,10 @@ impl Site for Console {
         if !role.may_change(change.place) {
             return Err(Box::new(request.refuse("viewer", &tgt.principal.id)));
         }
-        let now = request.context.sso.tickets.now();
-        let is_old = now.saturating_sub(tgt.authenticated_at) > PASSWORD_MS;
-        Ok(is_old.then_some(Again::Password))
+        match request.age_of_proof(tgt) > PASSWORD_MS {
+            true => request.prove_again(tgt),
+            false => Ok(None),
+        }
     }
 
     fn frame(request: &SignedInRequest) -> Value {

@@ -86,6 +86,8 @@ actions! {
     SecondFactorShown = "MFA_SUCCESS",
     /// A second factor was wrong, or there is none.
     SecondFactorFailed = "MFA_FAILED",
+    /// Somebody got in without Duo, because it did not answer.
+    SecondFactorBypassed = "MFA_BYPASSED",
     /// A security key may have a copy.
     SecurityKeyCopied = "MFA_KEY_COPIED",
     /// A second factor was registered.
@@ -471,6 +473,14 @@ impl Audit {
         if inner.queue.load().try_send(message).is_err() {
             inner.dropped.inc();
         }
+    }
+
+    /// How often this has happened since the start.
+    pub fn count(&self, action: Action) -> u64 {
+        self.0
+            .events
+            .get(action as usize)
+            .map_or(0, IntCounter::get)
     }
 
     /// A copy of the newest events of this node since its start, newest first.

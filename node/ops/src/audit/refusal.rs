@@ -80,6 +80,12 @@ reasons! {
     WrongKey = "wrong_security_key":
         "The answer of the security key was wrong, or came too late. Let the person try again with a key that \
          `castor factors show NAME` lists.",
+    WrongPasskey = "wrong_passkey":
+        "The passkey is unknown or was removed, its owner is gone, or the page was too old or used before. Let the person try again, \
+         or sign in with the password. `castor factors show NAME` lists their keys.",
+    PasswordWanted = "password_wanted":
+        "The key does not work without a password, or passkeys.allowed does not mean this person. Let them sign in with the \
+         password; on their account page they can let the key work alone.",
     WrongRecovery = "wrong_recovery_code":
         "The recovery code was wrong or used before. Each works once: let the person take the next one. If none is left, run \
          `castor factors pass NAME` for a day without the phone or key, or `castor factors reset NAME` if it is lost.",
@@ -94,6 +100,18 @@ reasons! {
     FactorNotNow = "second_factor_not_checked":
         "The code could not be checked just then, and may have been right. For about a minute after a start the nodes cannot \
          check codes. Let the person try again; if it stays, an administrator should run `castor doctor`.",
+    DuoDenied = "duo_denied":
+        "Duo has not confirmed the person: they declined, or a policy at Duo refuses them. Duo's Admin Panel says why.",
+    DuoDown = "duo_down":
+        "Duo did not answer. Let the person try again; if it stays, an administrator should run `castor doctor`.",
+    DuoBroken = "duo_failed":
+        "Duo did not take Castor's request, or its answer did not fit. Let the person try again; if it stays, an \
+         administrator should run `castor doctor`.",
+    DuoNameless = "duo_no_name":
+        "The person lacks the attribute in factors.duo.user_attribute, or its source did not answer. So Duo cannot be asked.",
+    DuoMissing = "duo_not_set_up":
+        "The application accepts only Duo, which is not set up. An administrator has to fill in [factors.duo] on every \
+         node, or choose another factor for the application.",
     NoFactor = "no_second_factor":
         "The application wants a second factor that the person does not have. Let them set one up where \
          factors.setup_networks allows it, or give them a pass with `castor factors reset --force NAME`.",
@@ -102,6 +120,20 @@ reasons! {
     OtherContext = "other_way_of_signing_in":
         "The SAML application demands a second factor, and its definition lets this person off. Change its \
          multifactorPolicy, or the application.",
+    UpstreamSilent = "provider_silent":
+        "The other provider did not answer. Let the person try again later, or sign in in another way. `castor doctor` says \
+         whether the nodes reach it.",
+    UpstreamInvalid = "provider_answer_invalid":
+        "A message of the other provider does not count; the record says why. An administrator can try the provider with \
+         `castor accounts test --upstream PROVIDER`.",
+    UpstreamRefused = "provider_refused":
+        "The other provider has not signed the person in, or they have cancelled there. Its operators know why.",
+    UpstreamLost = "provider_answer_lost":
+        "The answer of the other provider belonged to no sign-in of this browser, twice. Let the person allow cookies, and open \
+         Castor at the address in http.public_url.",
+    UpstreamRules = "provider_rules":
+        "The rules in authn.upstream give this person no name; the record says which one. See what the provider sends with \
+         `castor accounts test --upstream PROVIDER`.",
     MalformedCredentials = "malformed_credentials":
         "The user name or the password is too long or has impossible characters. Let the person type both again.",
     Throttled = "throttled":

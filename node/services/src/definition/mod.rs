@@ -10,6 +10,7 @@ mod access;
 mod consent;
 mod document;
 mod lifetimes;
+mod logout;
 mod moment;
 mod oidc;
 mod participation;
@@ -46,6 +47,7 @@ use reader::{Fields, Unknown};
 
 pub use document::{Outline, hide_secrets, whole};
 pub use lifetimes::Lifetimes;
+pub use logout::LogoutType;
 pub use protocol::Protocol;
 pub use reader::{Finding, Report};
 pub use saml::FEDERATION_POLICY;
@@ -74,17 +76,6 @@ impl ResponseType {
         .into_iter()
         .find_map(|(name, kind)| text.eq_ignore_ascii_case(name).then_some(kind))
     }
-}
-
-/// How the application is told of a logout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogoutType {
-    /// A POST from the server.
-    BackChannel,
-    /// Through the browser.
-    FrontChannel,
-    /// Not at all.
-    None,
 }
 
 /// What `serviceId` is compared with, and how.
@@ -296,8 +287,8 @@ impl RegisteredService {
             privacy_url: fields.web_url("privacyUrl"),
             response_type: response_type(fields),
             redirect_url: fields.web_url("redirectUrl"),
-            logout_type: logout_type(fields),
-            logout_urls: logout_urls(fields),
+            logout_type: logout::logout_type(fields),
+            logout_urls: logout::logout_urls(fields),
             lifetimes: lifetimes::read(fields),
             release: release::read(fields, protocol),
             access: access::read(fields),
@@ -367,6 +358,7 @@ impl RegisteredService {
             self.standing = Standing::Aside;
         }
         if let Some(terms) = &self.saml {
+            self.handlers.wants_password |= saml::wants_password(terms);
             self.factors = saml::insist(fields, terms, std::mem::take(&mut self.factors));
             if let Some(pattern) = self.matcher.pattern() {
                 saml::warn_of_plain_text(fields, pattern);
@@ -415,6 +407,7 @@ impl RegisteredService {
     /// What this service learns about a principal; `service` is its URL without `;jsessionid`, or its entity id. `None` when the
     /// definition cannot make a user name for this principal; treat it as a refusal.
     pub fn release(&self, principal: &Principal, service: &str) -> Option<Released> {
+        let principal = &self.factors.duo.shown_to(self.id, principal);
         self.release
             .to(principal, &self.username, (service, self.key()), None)
     }
@@ -449,7 +442,7 @@ impl RegisteredService {
     pub fn access(&self, principal: &Principal, handler: &str, asking: &Asking<'_>) -> Access {
         if !self.is_open(asking) {
             Access::Closed
-        } else if self.handlers.admit(handler) && self.access.admits(principal, asking) {
+        } else if self.takes_sign_in(principal, handler) && self.access.admits(principal, asking) {
             Access::Granted
         } else {
             Access::Refused
@@ -460,7 +453,10 @@ impl RegisteredService {
     pub fn takes_session(&self, session: &SessionFacts<'_>) -> bool {
         let wants_new =
             self.factors.force && !self.factors.wanted(session.principal, false).is_empty();
-        !wants_new && self.access.sso_enabled() && self.participation.accepts(session)
+        !wants_new
+            && self.takes_way_of(session.principal)
+            && self.access.sso_enabled()
+            && self.participation.accepts(session)
     }
 
     /// Whether matching a URL may need many steps.
@@ -661,35 +657,6 @@ fn response_type(fields: &mut Fields<'_, '_>) -> Option<ResponseType> {
         fields.error_at("responseType", "must be REDIRECT, POST or HEADER");
     }
     parsed
-}
-
-fn logout_type(fields: &mut Fields<'_, '_>) -> LogoutType {
-    match fields.text("logoutType").as_deref() {
-        None | Some("BACK_CHANNEL") => LogoutType::BackChannel,
-        Some("FRONT_CHANNEL") => LogoutType::FrontChannel,
-        Some("NONE") => LogoutType::None,
-        Some(_) => {
-            fields.error_at("logoutType", "must be BACK_CHANNEL, FRONT_CHANNEL or NONE");
-            LogoutType::None
-        }
-    }
-}
-
-fn logout_urls(fields: &mut Fields<'_, '_>) -> Vec<String> {
-    let urls: Vec<String> = fields
-        .text("logoutUrl")
-        .iter()
-        .flat_map(|list| list.split(','))
-        .map(|url| url.trim().to_owned())
-        .filter(|url| !url.is_empty())
-        .collect();
-    if !urls.iter().all(|url| reader::is_web_url(url)) {
-        fields.error_at(
-            "logoutUrl",
-            "must be http or https URLs, separated by commas",
-        );
-    }
-    urls
 }
 
 #[cfg(test)]

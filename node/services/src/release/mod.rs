@@ -23,11 +23,12 @@ pub use provider::{CATEGORY, Condition, Provider};
 pub use username::{Encoding, PersistentId, UsernameCase, UsernameProvider, UsernameSource};
 
 use super::attributes::{self, Attributes};
-use super::factors::{self, DAY_PASS};
+use super::factors::{self, is_hidden};
 use super::key::EncryptingKey;
 use super::official::{is_same, official, plain};
 use super::oidc::ScopeClaims;
 use super::pattern::Pattern;
+use super::upstream;
 use provider::Ground;
 
 /// Names of the CAS protocol's own elements: an attribute with such a name would corrupt the answer for
@@ -432,13 +433,14 @@ impl AttributeRelease {
         let (mut released, mut decided) = (Attributes::new(), Vec::new());
         for policy in &self.policies {
             let mut available = own.clone();
+            available.retain(|(name, _)| !upstream::is_mark(name));
             for (name, values) in &released {
                 attributes::set(&mut available, name.clone(), values.clone());
             }
             let more = policy.apply(&available, asked, &mut decided);
             self.merging.merge(&mut released, more);
         }
-        released.retain(|(name, _)| name != DAY_PASS && !self.reserved.contains(&name.as_str()));
+        released.retain(|(name, _)| !is_hidden(name) && !self.reserved.contains(&name.as_str()));
         (released, decided)
     }
 
@@ -485,7 +487,7 @@ impl AttributeRelease {
         }
         if self.authentication {
             let marks = factors::marks(&principal.attributes);
-            for (name, values) in marks {
+            for (name, values) in marks.chain(upstream::facts(&principal.attributes)) {
                 attributes::set(&mut attributes, name.clone(), values.clone());
             }
         }

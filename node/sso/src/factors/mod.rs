@@ -10,6 +10,7 @@
 //! | [`code_entry`] | judges what people type, and counts guesses |
 //! | [`record`], [`mod@store`] | what is stored, and how it changes |
 //! | [`mod@owners`] | whose factors a record has, when names change hands |
+//! | [`passkeys`] | keys that work without a password |
 //! | [`mod@guesses`] | the count of wrong codes |
 //! | [`operators`] | what operators do: look, reset, import |
 //! | [`day_pass`] | the pass for a day |
@@ -24,6 +25,7 @@ mod mails;
 pub mod metrics;
 pub mod operators;
 mod owners;
+mod passkeys;
 pub mod record;
 mod recovery;
 mod store;
@@ -42,7 +44,8 @@ use castor_cluster::documents::{ChangeRefusal, Documents, SECOND_FACTOR};
 use castor_cluster::tickets::Tickets;
 use castor_config::clock::Rng;
 use castor_services::factors::Factor;
-use metrics::{Counters, Met};
+use kinds::duo::calls::HealthChecks;
+use metrics::{Counters, DuoOutcome, Met};
 use owners::{BINDING_MAX, Renumbered};
 
 pub use owners::source_of;
@@ -59,8 +62,10 @@ pub struct Factors {
     counters: Counters,
     mail: Option<Mail>,
     renumbered: Renumbered,
+    handles: passkeys::Handles,
     /// Turns of those whose owners are being noted.
     binding: Arc<Semaphore>,
+    duo_checks: Arc<HealthChecks>,
 }
 
 /// Why nothing can be said about a person's factors.
@@ -125,13 +130,20 @@ impl Factors {
             counters: Counters::register(metrics)?,
             mail: None,
             renumbered: Renumbered::default(),
+            handles: passkeys::Handles::default(),
             binding: Arc::new(Semaphore::new(BINDING_MAX)),
+            duo_checks: Arc::default(),
         })
     }
 
     /// Counts what a person meets at a sign-in.
     pub fn count_met(&self, met: Met) {
         self.counters.met(met);
+    }
+
+    /// Counts a step of a sign-in with Duo.
+    pub fn count_duo(&self, outcome: DuoOutcome) {
+        self.counters.duo(outcome);
     }
 
     /// Counts what somebody has shown, and what became of it.
@@ -193,7 +205,7 @@ impl Factors {
                 person.clone_into(&mut record.person);
             }
             let number =
-                |record: &Record| Factor::ALL.map(|one| kinds::of(one).things(record).len());
+                |record: &Record| Factor::OWN.map(|one| kinds::of(one).things(record).len());
             let before = number(record);
             let done = revise(record)?;
             Ok((done, before, number(record)))
@@ -201,7 +213,7 @@ impl Factors {
         let empty = || Record::of(person);
         let revised = self.revise_kept(place(person), by, empty, named).await?;
         Ok(revised.map(|(done, before, after)| {
-            for ((factor, before), after) in Factor::ALL.iter().zip(before).zip(after) {
+            for ((factor, before), after) in Factor::OWN.iter().zip(before).zip(after) {
                 let number = after.saturating_sub(before);
                 self.counters.registered(factor.names().shown, number);
             }

@@ -11,8 +11,9 @@ use super::code::Code;
 use crate::consents::LASTING;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{Grant, Holder, Session};
-use castor_services::factors::{marks, without_marks};
+use castor_services::factors::{PASSKEY, marks, without_marks};
 use castor_services::oidc::Grant as GrantType;
+use castor_services::{attributes, upstream};
 
 impl RequestContext<'_> {
     /// The session on which the tokens for a code hang: that of the browser, or one of the application's own.
@@ -34,18 +35,35 @@ impl RequestContext<'_> {
         own.await.map_err(|_| Error::TemporarilyUnavailable)
     }
 
-    /// The session of a grant. If no browser has it, the person is as the sources know them now.
+    /// The session of a grant. If no browser has it, the person is as the sources know them now. No source knows
+    /// somebody without an account.
     pub(super) async fn holder_now(&self, grant: Grant) -> Holder {
         let mut session = match self.sso.tickets.holder(grant).await {
-            Holder::Live(session) if session.offline.is_some() => session,
+            Holder::Live(session)
+                if session.offline.is_some() && session.tgt.handler != upstream::HANDLER =>
+            {
+                session
+            }
             other => return other,
         };
         let person = &mut session.tgt.principal;
         match self.sso.authn.look_again(&person.id).await {
             Ok(Some(now)) => {
-                let shown: Vec<_> = marks(&person.attributes).cloned().collect();
-                person.attributes = without_marks(now.attributes);
-                person.attributes.extend(shown);
+                let added = upstream::noted(person).unwrap_or_default().added;
+                let before =
+                    std::mem::replace(&mut person.attributes, without_marks(now.attributes));
+                let is_of_sign_in = |name: &String| {
+                    name == PASSKEY || upstream::is_mark(name) || added.contains(name)
+                };
+                let of_sign_in = before.iter().filter(|(name, _)| is_of_sign_in(name));
+                for (name, values) in marks(&before)
+                    .chain(upstream::facts(&before))
+                    .chain(of_sign_in)
+                {
+                    if attributes::get(&person.attributes, name).is_none() {
+                        person.attributes.push((name.clone(), values.clone()));
+                    }
+                }
                 Holder::Live(session)
             }
             Ok(None) => Holder::Live(session),

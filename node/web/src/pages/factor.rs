@@ -4,7 +4,7 @@ use http::StatusCode;
 use minijinja::context;
 use minijinja::value::{Kwargs, Value};
 
-use super::flow_fields;
+use super::{DuoFailure, flow_fields};
 use crate::messages::{self, Texts};
 
 /// Asks for a second factor.
@@ -125,6 +125,8 @@ pub enum FactorFailure {
     Off,
     /// No decision was possible.
     NotNow,
+    /// Duo has not confirmed the person.
+    Duo(DuoFailure),
 }
 
 impl FactorFailure {
@@ -139,6 +141,7 @@ impl FactorFailure {
             Self::Throttled(seconds) => ("factor_throttled", seconds),
             Self::Off => ("factor_off", 0),
             Self::NotNow => ("factor_not_now", 0),
+            Self::Duo(failure) => (failure.key(), 0),
         };
         messages::counted(texts, key, number)
     }
@@ -161,7 +164,7 @@ impl FactorPage {
         });
         let failed = match self.failure {
             // Nobody has typed that.
-            None | Some(FactorFailure::WrongKey) => "",
+            None | Some(FactorFailure::WrongKey | FactorFailure::Duo(_)) => "",
             Some(_) => self.failed.as_str(),
         };
         context! {
@@ -205,12 +208,16 @@ pub enum FactorNotice {
         /// So many are left.
         left: usize,
     },
+    /// They could sign in with a passkey.
+    Passkey,
     /// They need one, and cannot set it up where they are.
     NotHere,
     /// The application wants another kind than they have.
     OtherKind,
     /// The factors under their name are those of somebody else.
     OtherPerson,
+    /// The application accepts only Duo, which is not set up.
+    NoDuo,
 }
 
 /// Says something about the second factor, before the browser goes on or because it cannot.
@@ -230,8 +237,10 @@ impl FactorNotice {
     /// The status of the page.
     pub fn status(self) -> StatusCode {
         match self {
-            Self::Soon { .. } | Self::Recovered { .. } => StatusCode::OK,
-            Self::NotHere | Self::OtherKind | Self::OtherPerson => StatusCode::FORBIDDEN,
+            Self::Soon { .. } | Self::Recovered { .. } | Self::Passkey => StatusCode::OK,
+            Self::NotHere | Self::OtherKind | Self::OtherPerson | Self::NoDuo => {
+                StatusCode::FORBIDDEN
+            }
         }
     }
 }
@@ -242,15 +251,18 @@ impl FactorNoticePage {
             FactorNotice::Soon { days: 0, .. } => ("soon", "soon_day", 0),
             FactorNotice::Soon { days, .. } => ("soon", "soon_days", days),
             FactorNotice::Recovered { left } => ("recovered", "recovered_text", left as u64),
+            FactorNotice::Passkey => ("passkey", "passkey_text", 0),
             FactorNotice::NotHere => ("not_here", "not_here_text", 0),
             FactorNotice::OtherKind => ("other_kind", "other_kind_text", 0),
             FactorNotice::OtherPerson => ("other_person", "other_person_text", 0),
+            FactorNotice::NoDuo => ("no_duo", "no_duo_text", 0),
         };
         let text = |key: &str| messages::text(texts, &format!("factor_{key}")).to_owned();
         let (can_set_up, not_here) = match self.notice {
             FactorNotice::Soon { can_set_up, .. } => (can_set_up, !can_set_up),
             _ => (false, false),
         };
+        let is_offer = matches!(self.notice, FactorNotice::Passkey);
         let has_factor = matches!(
             self.notice,
             FactorNotice::Recovered { .. } | FactorNotice::OtherKind
@@ -260,8 +272,9 @@ impl FactorNoticePage {
             action => self.action.as_str(),
             title => text(title),
             text => messages::counted(texts, &format!("factor_{says}"), number),
-            hint => not_here.then(|| text("not_here_text")),
-            account_url => has_factor.then_some(account_url),
+            is_offer,
+            hint => not_here.then(|| text("not_here_text")).or_else(|| is_offer.then(|| text("passkey_hint"))),
+            account_url => (has_factor || is_offer).then_some(account_url),
             help => self.help.as_deref(),
             setup_fields => can_set_up.then(|| form("setup")),
             flow_fields => (self.notice.status() == StatusCode::OK).then(|| form("proceed")),

@@ -6,10 +6,13 @@
 mod application_error;
 mod consent;
 mod device;
+mod duo;
 mod factor;
+mod passkey;
 mod password;
 mod rehearsal;
 mod signed_out;
+mod upstream;
 
 use http::StatusCode;
 use minijinja::context;
@@ -24,12 +27,15 @@ use super::{Look, templates};
 pub use application_error::{ApplicationErrorPage, Missed};
 pub use consent::{ConsentPage, learns};
 pub use device::{CodeFailure, DevicePage, DeviceQuestion};
+pub use duo::{DuoFailure, DuoPage, DuoRetry};
 pub use factor::{
     FactorFailure, FactorField, FactorNotice, FactorNoticePage, FactorPage, NewCodes, Part,
 };
+pub use passkey::{PasskeyFailure, PasskeyPart};
 pub use password::{ExpiringPage, NewPasswordPage, NotTaken, PasswordEnd};
 pub(super) use rehearsal::rehearse;
 pub use signed_out::{SignedOutPage, ToldByBrowser};
+pub use upstream::{ProviderSession, UpstreamPage, WayIn};
 
 /// Why the login form is shown again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +63,8 @@ pub enum Failure {
     Factor,
     /// The browser has not sent back a cookie that it got a moment ago.
     Cookies,
+    /// A passkey has signed nobody in.
+    Passkey(PasskeyFailure),
 }
 
 /// The problem with an account, for a person who has proved that it is theirs.
@@ -105,6 +113,7 @@ impl Failure {
             Self::Changed => "failed_changed",
             Self::Factor => "failed_factor",
             Self::Cookies => "failed_cookies",
+            Self::Passkey(failure) => failure.key(),
         }
     }
 
@@ -119,9 +128,11 @@ impl Failure {
     /// The status of the page.
     pub fn status(self) -> StatusCode {
         match self {
-            Self::Credentials | Self::Account(_) | Self::Changed | Self::Factor => {
-                StatusCode::UNAUTHORIZED
-            }
+            Self::Credentials
+            | Self::Account(_)
+            | Self::Changed
+            | Self::Factor
+            | Self::Passkey(_) => StatusCode::UNAUTHORIZED,
             // The same as for everybody else without a session.
             Self::Cookies => StatusCode::OK,
             Self::Origin => StatusCode::FORBIDDEN,
@@ -175,6 +186,12 @@ pub struct LoginPage {
     pub warn: bool,
     /// Whether the box `warn` is ticked at first.
     pub warn_checked: bool,
+    /// Links to other providers.
+    pub ways: Vec<WayIn>,
+    /// Whether there are only these.
+    pub without_password: bool,
+    /// What asks for a passkey.
+    pub passkey: Option<PasskeyPart>,
 }
 
 /// Asks before going on to an application.
@@ -260,6 +277,8 @@ pub enum Page {
     NewPassword(Box<NewPasswordPage>),
     /// Asks for a second factor.
     Factor(Box<FactorPage>),
+    /// Leads to Duo, or says why it cannot.
+    Duo(Box<DuoPage>),
     /// Says something about the second factor.
     FactorNotice(Box<FactorNoticePage>),
     /// Lets a device in that shows a code.
@@ -287,6 +306,8 @@ pub enum Page {
     },
     /// Says why an application has not let somebody in.
     ApplicationError(Box<ApplicationErrorPage>),
+    /// Says why a sign-in at another provider has failed.
+    Upstream(Box<UpstreamPage>),
     /// An error page.
     Error {
         /// Its kind.
@@ -311,16 +332,15 @@ impl Look {
             None => format!("{}/{path}", self.prefix),
         };
         let (name, own) = match page {
-            Page::Login(login) => {
-                let forgotten = self.forgotten.as_deref();
-                ("login.html", login_context(login, forgotten, texts))
-            }
+            Page::Login(login) => login_context(login, self.forgotten.as_deref(), texts),
+            Page::Upstream(page) => ("upstream.html", page.context(texts)),
             Page::Warn(warn) => ("warn.html", warn_context(warn, &own_url("login"), texts)),
             Page::Consent(page) => ("consent.html", page.context(texts)),
             Page::AttributeNotice(page) => ("attribute_notice.html", page.context(texts)),
             Page::Expiring(page) => ("expiring.html", page.context(texts)),
             Page::NewPassword(page) => ("new_password.html", page.context(texts)),
             Page::Factor(page) => ("factor.html", page.context(texts)),
+            Page::Duo(page) => ("duo.html", page.context(texts)),
             Page::FactorNotice(page) => {
                 let context = page.context(texts, &own_url("account"));
                 ("factor_notice.html", context)
@@ -341,7 +361,7 @@ impl Look {
                     context! { username, account_url, logout_url },
                 )
             }
-            Page::SignedOut(page) => ("signed_out.html", page.context(&own_url("login"))),
+            Page::SignedOut(page) => ("signed_out.html", page.context(&own_url("login"), texts)),
             Page::SignOut { action } => ("sign_out.html", context! { action }),
             Page::Post {
                 action,
@@ -369,6 +389,7 @@ impl Look {
                 submit => asset("submit.js"),
                 logout => asset("logout.js"),
                 webauthn => asset("webauthn.js"),
+                passkey => asset("passkey.js"),
                 logo => self.logo.as_str(),
             },
         };
@@ -400,9 +421,17 @@ fn error_context(
     }
 }
 
-fn login_context(login: &LoginPage, forgotten: Option<&str>, texts: &Texts) -> Value {
+fn login_context(
+    login: &LoginPage,
+    forgotten: Option<&str>,
+    texts: &Texts,
+) -> (&'static str, Value) {
     let name = login.service.as_ref().map_or("", |s| s.name.as_str());
-    context! {
+    let context = context! {
+        ways => upstream::ways(&login.ways, texts),
+        ways_first => login.failure.is_none() && login.ways.first().is_some_and(|way| way.is_last),
+        without_password => login.without_password,
+        passkey => login.passkey.as_ref().map(PasskeyPart::context),
         action => login.action.as_str(),
         service => Value::from(Serde(login.service.as_ref())),
         continue_text => emphasised(texts, "login_continue", name),
@@ -417,6 +446,10 @@ fn login_context(login: &LoginPage, forgotten: Option<&str>, texts: &Texts) -> V
         warn => login.warn,
         warn_checked => login.warn_checked,
         flow_fields => Value::from_safe_string(flow_fields(&login.execution, "submit")),
+    };
+    match login.without_password {
+        true => ("choice.html", context),
+        false => ("login.html", context),
     }
 }
 

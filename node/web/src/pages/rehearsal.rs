@@ -112,7 +112,9 @@ pub(super) fn plain_pages() -> Vec<Page> {
         Page::Consent(Box::default()),
         Page::AttributeNotice(Box::default()),
         Page::Factor(Box::new(FactorPage {
-            parts: vec![("code", Part::default()), ("key", Part::default())],
+            parts: ["code", "key", "duo"]
+                .map(|kind| (kind, Part::default()))
+                .into(),
             ..FactorPage::default()
         })),
         Page::Factor(Box::new(full_factor())),
@@ -126,7 +128,10 @@ pub(super) fn plain_pages() -> Vec<Page> {
             fields: vec![("ticket".into(), "ST-1".into())],
         },
     ];
+    pages.extend(super::DuoPage::samples().map(|page| Page::Duo(Box::new(page))));
     pages.extend(device::samples().map(|page| Page::Device(Box::new(page))));
+    pages.extend(super::upstream::samples());
+    pages.extend([false, true].map(super::passkey::sample));
     let samples = application_error::samples();
     pages.extend(samples.map(|page| Page::ApplicationError(Box::new(page))));
     pages.extend(ErrorKind::ALL.map(|kind| Page::Error {
@@ -198,6 +203,7 @@ pub(super) fn full_factor() -> FactorPage {
         parts: vec![
             ("code", Part(code)),
             ("key", Part(context! { options => "{}", call => "get" })),
+            ("duo", Part(context! { is_offered => true })),
         ],
         recovery: true,
         day_pass: true,
@@ -239,6 +245,9 @@ pub(super) fn full_new_password() -> NewPasswordPage {
 
 pub(super) fn full_login() -> LoginPage {
     LoginPage {
+        ways: Vec::new(),
+        without_password: false,
+        passkey: None,
         execution: "AAAA_-sample".into(),
         action: "login?service=x".into(),
         service: Some(full_service()),

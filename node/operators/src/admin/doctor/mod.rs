@@ -5,6 +5,7 @@
 //! secret and no personal data in a note. This file collects; [`castor_api::doctor`] judges.
 
 mod alike;
+mod duo;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -36,9 +37,10 @@ use castor_config::types::SignInProtocol;
 use castor_config::words::count_of;
 use castor_config::{Config, Live};
 use castor_ops::degraded::Degraded;
-use castor_ops::metrics::{VERSION, revision};
+use castor_ops::metrics::{VERSION, build, revision};
 use castor_ops::server::Peer;
 use castor_services::address::overshadowing;
+use castor_services::factors::Factor;
 use castor_services::file::ServiceFolder;
 use castor_web::client_ip::{self, Connection};
 
@@ -151,11 +153,12 @@ impl Doctor {
         hidden
     }
 
-    /// Whether an application wants a second factor of somebody.
+    /// Whether an application wants a code or a key of somebody.
     fn is_factor_demanded(&self) -> bool {
         self.services.as_ref().is_some_and(|services| {
             let snapshot = services.registry().snapshot();
-            snapshot.iter().any(|one| !one.factors.factors.is_empty())
+            let mut wanted = snapshot.iter().flat_map(|one| &one.factors.factors);
+            wanted.any(|factor| Factor::OWN.contains(factor))
         })
     }
 
@@ -185,15 +188,20 @@ impl Doctor {
         }
     }
 
-    /// What the nodes tell about themselves that an operator should know, a line for each. Reads no file.
-    pub(super) fn notices(&self) -> Vec<String> {
+    /// What each node tells about itself.
+    pub(super) fn abouts(&self) -> BTreeMap<NodeName, About> {
         let notes = self.handle.notes().into_iter();
-        let abouts: BTreeMap<NodeName, About> = notes
+        notes
             .filter_map(|(node, notes)| {
                 let (_, text) = of_part(&notes, PART).next()?;
                 Some((node, serde_json::from_str(text).ok()?))
             })
-            .collect();
+            .collect()
+    }
+
+    /// What the nodes tell about themselves that an operator should know, a line for each. Reads no file.
+    pub(super) fn notices(&self) -> Vec<String> {
+        let abouts = self.abouts();
         let here = self.handle.node();
         let mut lines = Vec::new();
         for (node, about) in &abouts {
@@ -254,6 +262,7 @@ impl Doctor {
         let mut about = About {
             version: VERSION.to_owned(),
             revision: revision().chars().take(20).collect(),
+            build: Some(build().to_owned()),
             expires: first_end(&config.cluster.certificate),
             small_buffer: self.handle.advice().is_some(),
             files: limit,
@@ -455,7 +464,12 @@ impl Admin {
             return Ok(None);
         };
         let are_needed = self.has_factors() || doctor.is_factor_demanded();
-        let (answered, ()) = tokio::join!(doctor.ask(), doctor.settle());
+        let (answered, upstreams, (), duo_failure) = tokio::join!(
+            doctor.ask(),
+            self.upstreams(),
+            doctor.settle(),
+            self.duo_failure()
+        );
         let silent = answered
             .iter()
             .map(|(node, exact)| (node.clone(), exact.silent));
@@ -476,6 +490,9 @@ impl Admin {
             oidc_clients: self.oidc_clients().len(),
             oidc_provider: self.oidc_provider(),
             in_federation: self.is_in_federation(),
+            without_duo: self.without_duo(),
+            duo_failure,
+            upstreams,
             ..picture
         }))
     }
@@ -567,6 +584,7 @@ mod tests {
         let mut about = About {
             version: "100.100.100".to_owned(),
             revision: "0123456789ab-dirty".to_owned(),
+            build: Some("profiled".to_owned()),
             expires: Some(i64::from(u32::MAX)),
             small_buffer: false,
             files: Some(u64::from(u32::MAX)),

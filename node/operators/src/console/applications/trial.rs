@@ -12,6 +12,7 @@ use castor_services::RegisteredService;
 use castor_services::address::overshadowing;
 use castor_services::definition::{Protocol, hide_secrets};
 use castor_services::factor_policy::{Demand, Why};
+use castor_services::factors::Factor;
 use castor_services::oidc::names;
 use castor_services::registry::{Snapshot, Uncovered};
 use castor_services::release::Released;
@@ -217,6 +218,7 @@ fn outcome(found: &Found) -> Value {
         found => named(service),
         others,
         closed => closed.as_ref().map(|why| refused(why).0),
+        takes_password => service.takes_way(None),
         releases => trial::releases(&service.release),
         person,
     }
@@ -240,6 +242,7 @@ fn demanded(demand: &Demand) -> Value {
     let factor = match demand.wanted.as_slice() {
         [] => "none",
         [factor] => factor.names().shown,
+        several if several.contains(&Factor::Duo) => "all",
         _ => "any",
     };
     let from = match demand.why {
@@ -257,6 +260,8 @@ fn refused(why: &TrialRefusal) -> (&'static str, String) {
         TrialRefusal::Closed => ("closed", String::new()),
         TrialRefusal::Unknown => ("unknown", String::new()),
         TrialRefusal::Handler(handler) => ("handler", (*handler).to_owned()),
+        TrialRefusal::Password => ("password", String::new()),
+        TrialRefusal::Provider(name) => ("handler", name.clone()),
         TrialRefusal::Rules(rules) => ("rules", rules.join("; ")),
     }
 }

@@ -15,6 +15,7 @@
 //! [`recovery`](super::recovery).
 
 pub mod code;
+pub mod duo;
 pub mod key;
 
 use std::fmt::Debug;
@@ -132,6 +133,8 @@ pub struct Seed {
     pub challenge: String,
     /// What new keys call the person, in hexadecimal.
     pub handle: String,
+    /// Whether a new key is to work without a password.
+    pub is_passkey: bool,
 }
 
 /// What somebody has typed, or got from a device.
@@ -179,6 +182,7 @@ impl Seed {
             secret: Secret::new(&rng.bytes()).base32().to_string().into(),
             challenge: hexadecimal(&rng.bytes::<32>()),
             handle,
+            is_passkey: false,
         }
     }
 }
@@ -188,6 +192,7 @@ pub fn of(factor: Factor) -> &'static dyn Kind {
     match factor {
         Factor::Key => &key::Keys,
         Factor::Code => &code::Apps,
+        Factor::Duo => &duo::Duo,
     }
 }
 

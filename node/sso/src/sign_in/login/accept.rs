@@ -10,18 +10,19 @@ use http::StatusCode;
 use super::LoginRequest;
 use super::factor::Proof;
 use super::let_in::{Authenticated, PageBefore, Wishes};
+use super::passkey::Signed;
 use super::password::NewPasswordForm;
-use crate::sign_in::credentials::Judged;
+use crate::sign_in::credentials::{Judged, state_of};
 use crate::sign_in::request::{HttpRequest, RequestContext, set_retry_after};
 use crate::sign_in::target::LoginRefusal;
-use castor_authn::{Rejection, Throttled};
+use castor_authn::Throttled;
 use castor_ops::audit::{self, Action, Why};
 use castor_services::factors::Factor;
 use castor_web::client_ip;
 use castor_web::flow::FlowState;
 use castor_web::form::{self, Form, FormError};
 use castor_web::origin::{self, Origin};
-use castor_web::pages::{AccountState, ConsentPage, ErrorKind, FactorField, Failure, NotTaken};
+use castor_web::pages::{ConsentPage, ErrorKind, FactorField, Failure, NotTaken};
 
 /// A parsed form.
 struct Submitted {
@@ -36,6 +37,7 @@ struct Submitted {
     event: Event,
     wanted: NewPasswordForm,
     proof: Proof,
+    passkey: Option<Signed>,
     /// Why the form has to be shown again; `None` if it is good.
     failure: Option<Failure>,
 }
@@ -61,6 +63,9 @@ enum Event {
 
 /// Answers `POST /login`.
 pub async fn submit(mut request: HttpRequest) -> Response {
+    if let Some(provider) = super::upstream::named_by_query(&request) {
+        return Box::pin(super::upstream::received(request, &provider, false)).await;
+    }
     let body = request.take_body();
     let context = request.context();
     if !context.sso.serves() {
@@ -108,6 +113,7 @@ impl RequestContext<'_> {
                     again: fields.confirmed_password.to_owned().into(),
                 },
                 proof: fields.proof,
+                passkey: fields.passkey,
                 failure: match self.origin_of(form.one("execution").ok().flatten()) {
                     Origin::Foreign => Some(Failure::Origin),
                     Origin::Own if fields.event.is_none() => Some(Failure::Form),
@@ -200,6 +206,7 @@ impl RequestContext<'_> {
             event,
             wanted,
             proof,
+            passkey,
             failure,
         } = submitted;
         match event {
@@ -236,8 +243,13 @@ impl RequestContext<'_> {
                 return changed.await;
             }
         }
-        self.accept_password(&asked, (&username, &password), wishes)
-            .await
+        match passkey {
+            Some(signed) => Box::pin(self.accept_passkey(&asked, &signed, wishes)).await,
+            None => {
+                self.accept_password(&asked, (&username, &password), wishes)
+                    .await
+            }
+        }
     }
 
     async fn accept_password(
@@ -246,6 +258,9 @@ impl RequestContext<'_> {
         (username, password): (&str, &str),
         wishes: Wishes,
     ) -> Response {
+        if !asked.takes_way(None) {
+            return self.form(asked, None, "");
+        }
         let at = asked.address();
         match self.judge_credentials(username, password, at).await {
             Judged::Accepted {
@@ -285,24 +300,6 @@ impl RequestContext<'_> {
     }
 }
 
-/// What the page says about the state of an account.
-fn state_of(rejection: Rejection) -> AccountState {
-    match rejection {
-        Rejection::PasswordExpired => AccountState::PasswordExpired,
-        Rejection::MustChange => AccountState::MustChange,
-        Rejection::AccountEnded => AccountState::Ended,
-        Rejection::Locked => AccountState::Locked,
-        Rejection::OutsideHours => AccountState::OutsideHours,
-        Rejection::NotHere => AccountState::NotHere,
-        Rejection::Disabled
-        | Rejection::NoPassword
-        | Rejection::NotAllowed
-        | Rejection::WrongPassword
-        | Rejection::UnknownUser
-        | Rejection::Ambiguous => AccountState::Disabled,
-    }
-}
-
 struct Fields<'a> {
     username: &'a str,
     password: &'a str,
@@ -312,6 +309,7 @@ struct Fields<'a> {
     new_password: &'a str,
     confirmed_password: &'a str,
     proof: Proof,
+    passkey: Option<Signed>,
     /// `None` if the value is unknown.
     event: Option<Event>,
 }
@@ -324,7 +322,7 @@ fn fields(form: &Form) -> Result<Fields<'_>, FormError> {
     };
     // Some clients send `lt`, and some leave out `_eventId`. Fields that are sent must be well-formed.
     form.one("lt")?;
-    form.one("execution")?;
+    let execution = form.one("execution")?.unwrap_or_default();
     let (mut factor, mut text) = (None, "");
     for one in Factor::ALL {
         match form.one(one.names().field)? {
@@ -352,6 +350,10 @@ fn fields(form: &Form) -> Result<Fields<'_>, FormError> {
             field: FactorField::parse(form.one(FactorField::NAME)?.unwrap_or_default()),
             remember: ticked("rememberBrowser")?,
         },
+        passkey: form.one("passkey")?.map(|text| Signed {
+            text: text.to_owned(),
+            execution: execution.to_owned(),
+        }),
         event: match form.one("_eventId")? {
             None | Some("submit") => Some(Event::Submit),
             Some("proceed") => Some(Event::Proceed),
@@ -378,6 +380,7 @@ impl Submitted {
             event: Event::Submit,
             wanted: NewPasswordForm::default(),
             proof: Proof::default(),
+            passkey: None,
             failure: Some(Failure::Form),
         }
     }

@@ -16,6 +16,7 @@ use castor_authn::Notice;
 use castor_cluster::tickets::{Earlier, Found, Session, SessionStart, TicketError, keep_begin};
 use castor_ops::audit::Action;
 use castor_services::factors::is_shown;
+use castor_services::upstream;
 use castor_web::cookies::Presented;
 use castor_web::headers::Needs;
 use castor_web::pages::{
@@ -67,6 +68,8 @@ pub(super) enum PageBefore {
     Factor(FactorNotice),
 }
 
+const OFFER: PageBefore = PageBefore::Factor(FactorNotice::Passkey);
+
 impl RequestContext<'_> {
     /// Starts the session of a user who has shown everything that is needed, and goes on.
     pub(super) async fn let_in(&self, asked: &LoginRequest, known: Authenticated) -> Response {
@@ -79,7 +82,11 @@ impl RequestContext<'_> {
             ..
         } = known;
         let who = principal.id.clone();
-        if let Some(factors) = self.sso.factors.as_ref().filter(|_| is_shown(&principal)) {
+        let is_offered = || earlier.is_none() && self.offers_passkey(asked, &principal);
+        let told = told.or_else(|| is_offered().then_some(OFFER));
+        let earlier = earlier.or_else(|| self.proved_earlier(&principal));
+        let has_shown_own = is_shown(&principal) && !upstream::has_proved_factor(&principal);
+        if let Some(factors) = self.sso.factors.as_ref().filter(|_| has_shown_own) {
             self.bind(factors, &who);
         }
         let target = asked.target.as_ref();
@@ -134,7 +141,21 @@ impl RequestContext<'_> {
         set_cookie(&mut response, new_login);
         set_cookie(&mut response, self.session_cookie(&session, None));
         set_cookie(&mut response, self.warn_cookie(wishes.warn, &session));
+        set_cookie(&mut response, self.remember_way(&session.tgt.principal));
         response
+    }
+
+    /// The sign-in at another provider with which a session goes on, unless the person has proved there just now who they are.
+    fn proved_earlier(&self, person: &Principal) -> Option<Earlier> {
+        let noted = upstream::noted(person).filter(|noted| !noted.is_fresh)?;
+        let tickets = &self.sso.tickets;
+        let ago = noted
+            .proved_at
+            .map_or(0, |date| tickets.date_now().saturating_sub(date));
+        Some(Earlier {
+            authenticated_at: tickets.now().saturating_sub(ago),
+            hard_expiry: u64::MAX,
+        })
     }
 
     /// Goes on with the browser's session if the same user signed in again and the session is not near its end, so that
@@ -265,6 +286,10 @@ impl RequestContext<'_> {
         let cookie = self.proof(&page.execution, None);
         let mut response = self.page(notice.status(), &Page::FactorNotice(Box::new(page)), &needs);
         set_cookie(&mut response, cookie);
+        set_cookie(
+            &mut response,
+            Self::note_offer().filter(|_| matches!(notice, FactorNotice::Passkey)),
+        );
         response
     }
 
@@ -278,6 +303,7 @@ impl RequestContext<'_> {
 
 fn end_of(notice: Notice) -> PasswordEnd {
     match notice {
+        Notice::ExpiresIn(0) => PasswordEnd::Over,
         Notice::ExpiresIn(seconds) => PasswordEnd::Days(seconds.div_ceil(24 * 60 * 60).max(1)),
         Notice::LastTimes(times) => PasswordEnd::Times(times),
     }

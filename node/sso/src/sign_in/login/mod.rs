@@ -4,6 +4,7 @@ pub mod accept;
 mod ask_factor;
 pub(super) mod attempt;
 mod consent;
+pub mod duo;
 mod factor;
 mod first_factor;
 mod grant;
@@ -11,7 +12,9 @@ mod known_browser;
 mod let_in;
 mod new_login;
 mod owner;
+pub(super) mod passkey;
 mod password;
+pub mod upstream;
 pub(crate) mod warn;
 
 use std::sync::Arc;
@@ -26,7 +29,6 @@ use castor_authn::spelling::folded;
 use castor_cluster::tickets::{Found, Session};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
-use castor_services::factors::Factor;
 use castor_services::participation::SessionFacts;
 use castor_web::cookies::{self, Presented};
 use castor_web::flow::FlowState;
@@ -34,6 +36,7 @@ use castor_web::form::{self, Form, FormError};
 use castor_web::headers::Needs;
 use castor_web::pages::{AccountState, ErrorKind, Failure, LoginPage, Page, ServiceInfo};
 use castor_web::proof;
+use upstream::Choose;
 use warn::Consent;
 
 /// Parameter of the address to which a browser is sent together with the cookie of its session.
@@ -48,6 +51,9 @@ pub(crate) struct LoginRequest {
     target: Option<Target>,
     /// Whether the browser got the cookie of a session a moment ago.
     was_signed_in: bool,
+    choose: Choose,
+    /// The person of a session who is asked to sign in again.
+    person: Option<String>,
 }
 
 impl LoginRequest {
@@ -64,6 +70,9 @@ impl LoginRequest {
 
 /// Answers `GET /login`.
 pub async fn request(received: HttpRequest) -> Response {
+    if let Some(provider) = upstream::named_by_query(&received) {
+        return Box::pin(upstream::received(received, &provider, false)).await;
+    }
     let context = received.context();
     if !context.sso.receives() {
         return context.error(ErrorKind::Unready);
@@ -92,6 +101,7 @@ fn asked_by_query(
     let gateway = query.has("gateway");
     Ok(LoginRequest {
         was_signed_in: query.has(SIGNED_IN),
+        choose: Choose::of(&query),
         ..context.asked(flow, gateway)?
     })
 }
@@ -121,8 +131,7 @@ impl RequestContext<'_> {
         };
         let mut target = found?;
         if let Some(id) = &self.client.authn_method {
-            // With an unknown one, any factor is better than none. The application learns which it was.
-            let requested = Factor::parse(id).map_or(Factor::ALL.to_vec(), |factor| vec![factor]);
+            let requested = self.requested(id);
             Arc::make_mut(&mut target.registered).factors.requested = requested;
         }
         let Target {
@@ -144,7 +153,7 @@ impl RequestContext<'_> {
             gateway: gateway && !flow.renew,
             target: Some(target),
             flow,
-            was_signed_in: false,
+            ..LoginRequest::default()
         })
     }
 
@@ -198,7 +207,7 @@ impl RequestContext<'_> {
             None if presented == Presented::None && expects_cookie => {
                 self.form(asked, Some(Failure::Cookies), "")
             }
-            None => self.without_session(asked),
+            None => self.without_session(asked).await,
         };
         if remove_cookie {
             set_cookie(&mut response, self.sso.cookies().remove());
@@ -215,7 +224,7 @@ impl RequestContext<'_> {
     ) -> Response {
         let is_unclear = self.is_unclear(asked.target.as_ref(), session).await;
         let mut response = match &asked.target {
-            _ if asked.flow.renew => self.form(asked, None, ""),
+            _ if asked.flow.renew => self.sign_in_again(asked, session).await,
             None => {
                 let username = session.tgt.principal.id.clone();
                 let page = Page::SignedIn { username };
@@ -225,7 +234,7 @@ impl RequestContext<'_> {
                 if !self.is_enough(session, &target.registered)
                     && !self.is_new_login(session, target) =>
             {
-                self.without_session(asked)
+                self.sign_in_again(asked, session).await
             }
             Some(target)
                 if is_unclear
@@ -238,7 +247,10 @@ impl RequestContext<'_> {
             {
                 match asked.gateway {
                     true => target.onward.send_back(self, NoTicket::Page),
-                    false => self.step_up(asked, session).await,
+                    false => match Box::pin(self.step_up_there(asked, session)).await {
+                        Some(away) => away,
+                        None => self.step_up(asked, session).await,
+                    },
                 }
             }
             Some(target) => self.ask_or_grant(asked, target, session, consent).await,
@@ -279,17 +291,27 @@ impl RequestContext<'_> {
     pub(crate) fn is_enough(&self, session: &Session, registered: &RegisteredService) -> bool {
         let facts = SessionFacts {
             principal: &session.tgt.principal,
-            authenticated_at: session.tgt.authenticated_at,
+            authenticated_at: castor_services::upstream::proved_at(&session.tgt),
             last_used: session.last_used,
             now: self.sso.tickets.now(),
         };
         registered.takes_session(&facts)
     }
 
-    fn without_session(&self, asked: &LoginRequest) -> Response {
+    /// Asks somebody whose session is not enough.
+    async fn sign_in_again(&self, asked: &LoginRequest, session: &Session) -> Response {
+        let again = LoginRequest {
+            person: Some(session.tgt.principal.id.clone()),
+            ..asked.clone()
+        };
+        self.without_session(&again).await
+    }
+
+    async fn without_session(&self, asked: &LoginRequest) -> Response {
         match &asked.target {
             Some(target) if asked.gateway => target.onward.send_back(self, NoTicket::Page),
-            _ => self.form(asked, None, ""),
+            // Boxed, so that requests with a session do not carry it.
+            _ => Box::pin(self.ask_to_sign_in(asked)).await,
         }
     }
 
@@ -314,7 +336,13 @@ impl RequestContext<'_> {
             "" => hint.unwrap_or_default(),
             typed => typed,
         };
+        let ways = self.ways(asked);
+        // Whoever has got as far as a failure has found the password form.
+        let is_typing = failure.is_some_and(|it| it != Failure::Cookies) && asked.takes_way(None);
         let page = LoginPage {
+            without_password: !is_typing && !self.offers_password(asked, ways.len()),
+            ways,
+            passkey: self.passkey_part(asked, &execution, failure),
             execution,
             action: self.action(&asked.flow),
             service,
@@ -330,6 +358,12 @@ impl RequestContext<'_> {
         let needs = Needs {
             leads_to: asked.leads_to(),
             picture,
+            script: page.passkey.is_some(),
+            fetched: page
+                .ways
+                .iter()
+                .filter_map(|way| way.logo.clone())
+                .collect(),
             ..Needs::default()
         };
         let cookie = self.proof(&page.execution, failure);

@@ -6,19 +6,16 @@ use castor_proto::ticket::Principal;
 
 use super::LoginRequest;
 use crate::factors::{Factors, Whose};
+use crate::sign_in::factor_policy::is_site;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::Target;
 use castor_authn::Identity;
 use castor_cluster::tickets::Session;
 use castor_services::RegisteredService;
 use castor_services::factors::{Factor, is_shown};
+use castor_services::upstream;
 use castor_web::pages::{ErrorKind, FactorNotice};
 use castor_web::paths::ACCOUNT;
-
-/// Castor's own sites. Definitions have ids from 0 upwards.
-fn is_site(registered: &RegisteredService) -> bool {
-    registered.id < 0
-}
 
 impl RequestContext<'_> {
     /// Whether the factors under the name of somebody are theirs.
@@ -36,7 +33,9 @@ impl RequestContext<'_> {
     pub(super) async fn is_unclear(&self, target: Option<&Target>, session: &Session) -> bool {
         let tgt = &session.tgt;
         let site = target.filter(|target| is_site(&target.registered));
-        let Some(site) = site.filter(|_| !is_shown(&tgt.principal)) else {
+        let Some(site) = site
+            .filter(|_| !is_shown(&tgt.principal) || upstream::has_proved_factor(&tgt.principal))
+        else {
             return false;
         };
         let whose = self.whose(&tgt.principal.id, &tgt.handler).await;
