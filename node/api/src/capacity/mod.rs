@@ -1,6 +1,6 @@
 //! Whether a cluster has the right size: what the nodes have measured, and what `castor capacity` makes of it.
 //!
-//! [`judge`] is a pure function from a [`Cluster`] to an [`Advice`]; [`words`] says the advice in sentences.
+//! [`judge()`] is a pure function from a [`Cluster`] to an [`Advice`]; [`words`] says the advice in sentences.
 
 mod advice;
 mod history;
