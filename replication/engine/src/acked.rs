@@ -76,6 +76,10 @@ impl Engine {
             if let Some(peer) = self.peers.exact_mut(member) {
                 peer.lagging = true;
             }
+            // Those that have acknowledged have the logout, so a comparison with them would bring nothing.
+            if matches!(op.what, What::Destroy { .. }) {
+                self.repair_with(member);
+            }
         }
         self.finish(op, missing.len() + lost);
     }
@@ -112,7 +116,6 @@ impl Engine {
                         ticket: None,
                         missing,
                     });
-                    self.repair_after_break();
                 }
                 let services = self.store.services(&key);
                 let destroyed = Destroyed {

@@ -73,8 +73,8 @@ impl CompareOp {
 }
 
 impl Engine {
-    /// Compares with every peer, now or as soon as it can be reached: after filling, a logout that not
-    /// everybody acknowledged, or the loss of a stream with an open gap.
+    /// Compares with every peer, now or as soon as it can be reached: after filling, or the loss of a stream
+    /// with an open gap.
     pub(super) fn repair_after_break(&mut self) {
         self.disturbed();
         let peers: Vec<Member> = self.peers.iter().map(|peer| peer.member.clone()).collect();

@@ -136,3 +136,17 @@ fn a_use_that_only_the_view_knows_reaches_all_without_an_alarm() {
         assert!((0..9).all(|node| count(&world, node, |stats| &stats.diverged) == 0));
     }
 }
+
+#[test]
+fn a_logout_that_only_the_dead_misses_makes_nobody_compare_with_the_living() {
+    let mut world = World::with(9, 1, |config| config.ack_timeout = 50 * MS);
+    let session = world.sign_in(0);
+    world.run_for(2 * SECOND);
+    let mut expected = comparisons(&world, 8);
+    expected[0] += 1;
+    let dead = world.node(8).member.clone();
+    world.crash(8);
+    assert_eq!(world.sign_out(0, session).missing, 1);
+    assert_eq!(comparisons(&world, 8), expected);
+    assert!(world.node(0).engine.is_comparing(&dead));
+}
