@@ -259,6 +259,16 @@ groups:
           summary: The Castor cluster reaches a limit within weeks.
           description: "At the present trend, {{ $labels.job }} reaches its limit for {{ $labels.figure }} in {{ $value | humanizeDuration }}."
           runbook_url: docs/operating/monitoring.md#castorcapacityrunsout
+      # A load that is high and flat has no trend, and so no date.
+      - alert: CastorCapacityShort
+        expr: max by (job) (castor_capacity_peak_ratio{figure="processor"}) > 0.8
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: The Castor cluster could hardly carry its peak after a loss.
+          description: "After the worst loss, the peak of {{ $labels.job }} would take {{ $value | humanizePercentage }} of the processors."
+          runbook_url: docs/operating/monitoring.md#castorcapacityshort
       - alert: CastorOpenFilesNearLimit
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) castor_ready
         for: 5m

@@ -25,3 +25,12 @@ tests:
       - {eval_time: 30h, expr: *firing, exp_samples: []}
       - {eval_time: 32h, expr: *firing, exp_samples: [{labels: '{alertname="CastorCapacityRunsOut",severity="warning"}', value: 1}]}
       - {eval_time: 50h, expr: *firing, exp_samples: []}
+  - name: the load is high and flat, until somebody adds a node
+    interval: 1h
+    input_series:
+      - {series: 'castor_capacity_peak_ratio{job="castor",instance="a",figure="processor"}', values: '0.9+0x20 0.6+0x10'}
+      - {series: 'castor_capacity_peak_ratio{job="castor",instance="a",figure="memory"}', values: '0.85+0x30'}
+    promql_expr_test:
+      - {eval_time: 5h, expr: *firing, exp_samples: []}
+      - {eval_time: 7h, expr: *firing, exp_samples: [{labels: '{alertname="CastorCapacityShort",severity="warning"}', value: 1}]}
+      - {eval_time: 23h, expr: *firing, exp_samples: []}

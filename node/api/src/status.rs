@@ -131,12 +131,10 @@ pub struct Member {
     pub round_trip_seconds: Option<Option<f64>>,
 }
 
-impl Member {
-    /// Sorts names as people count: `cas2` comes before `cas10`.
-    pub fn order(&self) -> (&str, usize, &str) {
-        let stem = self.node.trim_end_matches(|c: char| c.is_ascii_digit());
-        (stem, self.node.len(), &self.node)
-    }
+/// Sorts names of nodes as people count: `cas2` comes before `cas10`.
+pub fn order(node: &str) -> (&str, usize, &str) {
+    let stem = node.trim_end_matches(|c: char| c.is_ascii_digit());
+    (stem, node.len(), node)
 }
 
 /// The status at the socket of the help desk, and what every status begins with.

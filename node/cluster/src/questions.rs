@@ -18,6 +18,8 @@ use tokio::task::JoinSet;
 
 /// The part of the application that writes the notes.
 const PART: &str = "answers";
+/// Within this time gossip tells what a node answers.
+const GOSSIP: Duration = Duration::from_secs(1);
 
 type Answering = std::pin::Pin<Box<dyn Future<Output = Option<Vec<u8>>> + Send>>;
 type Answerer = Arc<dyn Fn(NodeName, Box<RawValue>) -> Answering + Send + Sync>;
@@ -140,6 +142,24 @@ impl Questions {
             .filter(serves)
             .map(|peer| peer.node)
             .collect()
+    }
+
+    /// Those of [`Self::linked`] that do not know this subject. Waits a moment for gossip, because one may have just started.
+    pub async fn older(&self, about: &str) -> Vec<NodeName> {
+        let mut news = self.handle.board().others();
+        let mut older = self.linked().await;
+        let told = async {
+            loop {
+                let know = self.nodes(about);
+                older.retain(|node| !know.contains(node));
+                if older.is_empty() || news.changed().await.is_err() {
+                    break;
+                }
+            }
+        };
+        // Whoever is left after this time is of an older release.
+        let _ = tokio::time::timeout(GOSSIP, told).await;
+        older
     }
 
     /// Asks several nodes at the same time.

@@ -7,7 +7,6 @@ use super::table::{self, Column, cell, harmless};
 use super::{Done, Failure, print, print_json};
 use castor_api::capacity::words::percent;
 use castor_api::capacity::{Advice, Figure, NodePeaks, Peak, Source};
-use castor_config::clock;
 
 /// Says whether the cluster has the right number of nodes; exits with 3 if you should act.
 ///
@@ -67,10 +66,7 @@ fn peaks(peaks: &[Peak]) -> String {
         ("USED", |one| {
             cell(one.share.map(|share| format!("{} %", percent(share))))
         }),
-        ("HOUR (UTC)", |one| {
-            let hour = |ms| clock::timestamp(ms).strftime("%Y-%m-%d %H:%M").to_string();
-            cell(one.at_ms.map(hour))
-        }),
+        ("HOUR (UTC)", |one| cell(one.hour())),
     ];
     table::of(&columns, peaks)
 }
@@ -104,6 +100,7 @@ fn label(figure: Figure) -> &'static str {
         Figure::Sessions => "sessions",
         Figure::Processor => "processors of all nodes",
         Figure::Memory => "memory of a node, MiB",
+        Figure::TicketMemory => "memory of all tickets, MiB",
         Figure::Unknown => "(of a later release)",
     }
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use super::client::{Client, NodeArgs, read_answer};
 use super::table::{self, Column, cell, harmless};
 use super::{Done, Failure, print, print_json};
-use castor_api::status::{Bootstrap, BriefStatus, Member, Status};
+use castor_api::status::{Bootstrap, BriefStatus, Member, Status, order};
 
 /// A table of more peers gets a summary.
 const AT_A_GLANCE: usize = 8;
@@ -169,7 +169,7 @@ fn members(members: &[Member]) -> String {
         columns.insert(1, ("ZONE", |one| cell(&one.zone)));
     }
     let mut members = members.to_vec();
-    members.sort_by(|a, b| a.order().cmp(&b.order()));
+    members.sort_by(|a, b| order(&a.node).cmp(&order(&b.node)));
     let mut out = table::of(&columns, &members);
     if members.len() > AT_A_GLANCE {
         out.push_str(&summary(&members));

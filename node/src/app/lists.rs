@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::parts::Shared;
 use castor_api::missing::{DEFINITIONS, Everywhere, Missing, OfNode, PEOPLE};
+use castor_api::status::order;
 use castor_authn::file::FileAuthenticator;
 use castor_cluster::questions::Questions;
 use castor_operators::admin::{Access, Actor, Admin, authorise};
@@ -213,7 +214,7 @@ impl MissingEntries {
             }
         }
         nodes.extend(self.own(question).await);
-        nodes.sort_by(|one, other| one.node.cmp(&other.node));
+        nodes.sort_by(|one, other| order(&one.node).cmp(&order(&other.node)));
         Json(Everywhere {
             nodes,
             silent_nodes: silent,

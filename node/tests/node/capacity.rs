@@ -47,7 +47,7 @@ fn peaks_are_measured_and_outlast_a_restart() {
         text.starts_with("Add nodes until there are three"),
         "{text}"
     );
-    assert!(text.contains("\nsessions                 2 "), "{text}");
+    assert!(text.contains("\nsessions                    2 "), "{text}");
     let (_, metrics) = get(&node.ops, "/metrics");
     assert!(metrics.contains("castor_capacity_peak_ratio{figure=\"sessions\"} 0.000001\n"));
     assert!(metrics.contains("\ncastor_capacity_peaks_stored 1\n"));

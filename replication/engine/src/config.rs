@@ -9,6 +9,9 @@ pub type Micros = u64;
 /// One millisecond in the engine's unit of time.
 pub const MS: Micros = 1_000;
 
+/// Most bytes of all tickets together: 8 GiB.
+pub const BYTES_MAX: u64 = 8 << 30;
+
 /// The settings of an engine.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -85,7 +88,7 @@ pub struct Config {
     /// Most live sessions, and separately most live proxy-granting tickets. Beyond it, or when there are as
     /// many tombstones, new ones of that kind are refused. Default 5,000,000.
     pub entries_max: usize,
-    /// Most bytes of all tickets together, as estimated. Beyond it new ones are refused. Default 8 GiB.
+    /// Most bytes of all tickets together, as estimated. Beyond it new ones are refused. Default [`BYTES_MAX`].
     pub bytes_max: u64,
     /// Most service and proxy tickets. Default 1,000,000.
     pub singles_max: usize,
@@ -158,7 +161,7 @@ impl Config {
             batch_max: 2_048,
             batch_bytes: 256 * 1024,
             entries_max: 5_000_000,
-            bytes_max: 8 << 30,
+            bytes_max: BYTES_MAX,
             singles_max: 1_000_000,
             failures_keep_ms: 3_600_000,
             failures_max: 100_000,

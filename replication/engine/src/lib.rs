@@ -72,7 +72,7 @@ use castor_proto::ids::{Member, WallMs};
 use castor_proto::message::{Lane, PeerMessage, Phase};
 use castor_proto::rounds::{Digested, Position};
 
-pub use config::{Config, MS, Micros, Tuning};
+pub use config::{BYTES_MAX, Config, MS, Micros, Tuning};
 pub use dates::{Dating, HostClock};
 pub use failures::{Failures, Tally, WALK_EVERY};
 pub use input::{Command, GossipMember, Input, NewReusable, NewSingleUse, Now, TicketKeys};

@@ -1,5 +1,6 @@
 //! The answer of `GET /admin/v1/capacity`. A share is a fraction of the limit: 1 means that it is reached.
 
+use castor_config::clock;
 use serde::{Deserialize, Serialize};
 
 /// Whether the cluster has the right size, and why.
@@ -76,6 +77,8 @@ pub enum Figure {
     Processor,
     /// MiB of one node.
     Memory,
+    /// MiB of all tickets together.
+    TicketMemory,
     /// A figure of a later release.
     #[default]
     #[serde(other)]
@@ -91,6 +94,7 @@ impl Figure {
             Self::Sessions => "sessions",
             Self::Processor => "processor",
             Self::Memory => "memory",
+            Self::TicketMemory => "ticket_memory",
             Self::Unknown => "unknown",
         }
     }
@@ -113,7 +117,7 @@ pub struct Forecast {
     pub figure: Figure,
     /// At the peak; for the processors, after the worst loss.
     pub share: f64,
-    /// 0 if it reached the limit within the last week. Absent if no trend leads there within a year.
+    /// 0 if a peak has reached 95 % of the limit. Absent if no trend leads there within a year.
     pub days_left: Option<u32>,
 }
 
@@ -128,6 +132,14 @@ pub struct Peak {
     /// For sign-ins and tickets an estimate, which is absent if the load was too light for one.
     pub limit: Option<f64>,
     pub share: Option<f64>,
+}
+
+impl Peak {
+    /// When its hour began, in UTC: `2026-10-12 09:00`.
+    pub fn hour(&self) -> Option<String> {
+        let began = clock::timestamp(self.at_ms?);
+        Some(began.strftime("%Y-%m-%d %H:%M").to_string())
+    }
 }
 
 /// What one node has contributed.

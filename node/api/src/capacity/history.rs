@@ -31,12 +31,22 @@ pub struct Hour {
     pub passwords: u32,
     /// Resident memory in MiB.
     pub memory: u32,
+    /// MiB of all tickets, as the node estimates them; 0 if not measured.
+    pub ticket_memory: u32,
+    /// The rates of the cluster, if every node that had not left or was starting was as busy as this one. They stay the same
+    /// while the node carries the load of one that restarts. In the order of [`Hour::rates`]; `u32::MAX` if not measured.
+    pub cluster_rates: [u32; 4],
 }
 
 impl Hour {
     /// The number of the hour in which a date lies.
     pub fn of(date_ms: u64) -> u32 {
         u32::try_from(date_ms / HOUR_MS).unwrap_or(u32::MAX)
+    }
+
+    /// Sign-ins, tickets, processor and passwords: the figures that nodes divide between them.
+    pub fn rates(&self) -> [u32; 4] {
+        [self.sign_ins, self.tickets, self.processor, self.passwords]
     }
 
     /// The greater of each figure.
@@ -59,13 +69,15 @@ impl From<Vec<u32>> for Hour {
             processor: at(5),
             passwords: at(6),
             memory: at(7),
+            ticket_memory: at(8),
+            cluster_rates: [9, 10, 11, 12].map(|at| row.get(at).copied().unwrap_or(u32::MAX)),
         }
     }
 }
 
 impl From<Hour> for Vec<u32> {
     fn from(one: Hour) -> Self {
-        vec![
+        let own = [
             one.hour,
             one.nodes,
             one.sign_ins,
@@ -74,7 +86,9 @@ impl From<Hour> for Vec<u32> {
             one.processor,
             one.passwords,
             one.memory,
-        ]
+            one.ticket_memory,
+        ];
+        own.into_iter().chain(one.cluster_rates).collect()
     }
 }
 
@@ -132,6 +146,8 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     /// `tickets.max_sessions`.
     pub max_sessions: usize,
+    /// Most bytes of all tickets together.
+    pub max_ticket_bytes: u64,
     /// `factors.voters`.
     pub voters: Vec<String>,
     /// `cluster.view_size`.

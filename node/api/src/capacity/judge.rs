@@ -191,12 +191,18 @@ impl<'a> Case<'a> {
         self.cluster.max_sessions.max(1) as f64
     }
 
+    fn ticket_memory_limit(&self) -> f64 {
+        (self.cluster.max_ticket_bytes >> 20).max(1) as f64
+    }
+
     fn forecasts(&self) -> Vec<Forecast> {
         let processor = |load: &Load| self.layout.worst_share(load.work);
         let sessions = |load: &Load| load.sessions / self.sessions_limit();
+        let ticket_memory = |load: &Load| load.ticket_memory / self.ticket_memory_limit();
         let mut all = vec![
             self.forecast(Figure::Processor, processor),
             self.forecast(Figure::Sessions, sessions),
+            self.forecast(Figure::TicketMemory, ticket_memory),
         ];
         if let Some(limit) = self.memory_limit() {
             all.push(self.forecast(Figure::Memory, |load| load.memory / limit));
@@ -229,12 +235,14 @@ impl<'a> Case<'a> {
         let each = self.layout.least(|machine| self.layout.processors(machine));
         let processors = each.map(|each| each * self.layout.members.len() as f64);
         let (sessions, memory) = (Some(self.sessions_limit()), self.memory_limit());
+        let room = Some(self.ticket_memory_limit());
         vec![
             self.peak(Figure::SignIns, |load| load.sign_ins.round(), scaled),
             self.peak(Figure::Tickets, |load| load.tickets.round(), scaled),
             self.peak(Figure::Sessions, |load| load.sessions, |_, _| sessions),
             self.peak(Figure::Processor, |load| load.work.all, |_, _| processors),
             self.peak(Figure::Memory, |load| load.memory, |_, _| memory),
+            self.peak(Figure::TicketMemory, |load| load.ticket_memory, |_, _| room),
         ]
     }
 

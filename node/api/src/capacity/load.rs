@@ -1,6 +1,8 @@
 //! The load of the whole cluster, hour by hour, from the peaks of its nodes.
 //!
 //! The busiest minutes of the nodes differ, so a sum of their peaks is an upper bound. Only peaks of the same hour are added.
+//! A restart inflates that sum, because the others carry more meanwhile. [`Hour::cluster_rates`] is a second upper bound, which
+//! an uneven load inflates instead. The lower one counts.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +25,7 @@ pub(super) struct Load {
     pub(super) work: Work,
     /// Of the largest node.
     pub(super) memory: f64,
+    pub(super) ticket_memory: f64,
 }
 
 /// The load of each hour that some node has measured, by how many hours ago it was.
@@ -40,18 +43,26 @@ impl Load {
         let most = |of: fn(&Hour) -> u32| all.iter().map(|one| of(one)).max().unwrap_or_default();
         // A node that served then may be dead, replaced or removed by now. It counts like the mean of the others.
         let scale = (f64::from(most(|one| one.nodes)) / all.len() as f64).max(1.0);
-        let sum =
-            |of: fn(&Hour) -> u32| all.iter().map(|one| f64::from(of(one))).sum::<f64>() * scale;
+        let sum = |of: &dyn Fn(&Hour) -> u32| {
+            all.iter().map(|one| f64::from(of(one))).sum::<f64>() * scale
+        };
+        let [sign_ins, tickets, processor, passwords] = std::array::from_fn(|at| {
+            let bound = all.iter().map(|one| one.cluster_rates[at]).max();
+            sum(&|one| one.rates()[at]).min(bound.unwrap_or_default().into())
+        });
+        let requests = sum(&|one| one.processor.saturating_sub(one.passwords));
+        let inflation = sum(&|one| one.processor).max(1.0) / processor.max(1.0);
         Self {
-            sign_ins: sum(|one| one.sign_ins),
-            tickets: sum(|one| one.tickets),
+            sign_ins,
+            tickets,
             // Every node holds all sessions.
             sessions: most(|one| one.sessions).into(),
             memory: most(|one| one.memory).into(),
+            ticket_memory: most(|one| one.ticket_memory).into(),
             work: Work {
-                all: sum(|one| one.processor) / 1000.0,
-                passwords: sum(|one| one.passwords) / 1000.0,
-                requests: sum(|one| one.processor.saturating_sub(one.passwords)) / 1000.0,
+                all: processor / 1000.0,
+                passwords: passwords / 1000.0,
+                requests: requests / inflation / 1000.0,
             },
         }
     }
@@ -63,6 +74,7 @@ impl Load {
             tickets: most.tickets.max(one.tickets),
             sessions: most.sessions.max(one.sessions),
             memory: most.memory.max(one.memory),
+            ticket_memory: most.ticket_memory.max(one.ticket_memory),
             work: Work {
                 all: most.work.all.max(one.work.all),
                 passwords: most.work.passwords.max(one.work.passwords),

@@ -24,6 +24,8 @@ fn cluster(nodes: u32, days: u32, busy: u32) -> Cluster {
             processor: busy,
             passwords: busy,
             memory: 200,
+            ticket_memory: 10,
+            cluster_rates: [u32::MAX; 4],
         });
         let machine = Machine {
             id: name.clone(),
@@ -46,6 +48,7 @@ fn cluster(nodes: u32, days: u32, busy: u32) -> Cluster {
         now_ms: u64::from(NOW) * HOUR_MS + 1,
         nodes: (1..=nodes).map(node).collect(),
         max_sessions: 100_000,
+        max_ticket_bytes: 8 << 30,
         voters: Vec::new(),
         view_size: 3,
     }
@@ -194,6 +197,8 @@ fn only_a_clear_trend_of_four_weeks_gives_a_date() {
     // 30,000 are left, and 480 go each day.
     let sessions = |_, age, one: &mut Hour| one.sessions = 70_000 - 20 * age;
     let memory = |_, age, one: &mut Hour| one.memory = 3_600 - age;
+    let ticket_memory = |_, age, one: &mut Hour| one.ticket_memory = 7_500 - age;
+    let upgraded = |_, age, one: &mut Hour| one.ticket_memory = if age < 336 { 4_200 - age / 4 } else { 0 };
     let weekends = |_, age, one: &mut Hour| one.sessions = if age % 168 < 48 { 5_000 } else { 60_000 };
     let spike = |_, age, one: &mut Hour| one.sessions = if age == 3 { 90_000 } else { 10_000 };
     let noise = |_, age: u32, one: &mut Hour| one.sessions = 60_000 + age / 168 * 7 % 5 * 5_000;
@@ -205,9 +210,12 @@ fn only_a_clear_trend_of_four_weeks_gives_a_date() {
         (cluster(9, 28, 10).hours(sessions), false, "The room for sessions runs out first, in about 8 weeks"),
         (cluster(3, 26, 10).hours(sessions), false, "It takes four weeks of history to say what runs out first; sessions are nearest to their limit, at 70 %."),
         (cluster(3, 90, 10).hours(sessions).hours(memory), true, "Memory runs out first, in about 2 weeks: give every node more"),
+        (cluster(3, 90, 10).hours(ticket_memory), true, "The memory that all tickets may take runs out first, in about 4 weeks: its limit is fixed"),
+        (cluster(1, 7, 400), true, "It takes four weeks of history to say what runs out first; the processors are nearest to their limit, at 20 %."),
         (cluster(3, 60, 900).growing(5), true, "The processors that the worst loss leaves run out first, in about 12 weeks."),
         (cluster(3, 30, 10).hours(full), true, "The room for sessions runs out first, as the peak has already shown"),
         (cluster(3, 90, 10).hours(weekends), false, "No trend reaches a limit within a year; sessions are nearest to their limit, at 60 %."),
+        (cluster(3, 28, 10).hours(upgraded), false, "No trend"),
         (cluster(3, 90, 10).hours(spike), false, "No trend"),
         (cluster(3, 90, 10).hours(noise), false, "No trend"),
         (cluster(3, 90, 10).hours(falling), false, "No trend"),
@@ -265,10 +273,40 @@ fn only_peaks_of_one_hour_add_up_and_sessions_never_do() {
 }
 
 #[test]
+fn neither_a_rolling_restart_nor_an_uneven_load_raises_a_peak() {
+    let evenly = |_, _, one: &mut Hour| one.cluster_rates = one.rates().map(|rate| 3 * rate);
+    // Each node was one of two for a while.
+    let restarts = |_, age, one: &mut Hour| {
+        if age == 5 {
+            (one.sign_ins, one.tickets) = (900, 4_500);
+            (one.processor, one.passwords) = (1_500, 1_500);
+        }
+    };
+    let uneven = |at: usize, _, one: &mut Hour| one.tickets = [6_000, 2_000, 1_000][at];
+    let older = |at, _, one: &mut Hour| {
+        if at == 0 {
+            *one = Hour::from(Vec::from(*one)[..8].to_vec());
+        }
+    };
+    let peaks = |cluster: Cluster| {
+        let figures = [Figure::SignIns, Figure::Tickets, Figure::Processor];
+        figures.map(|figure| peak(&judge(&cluster), figure).peak)
+    };
+    let busy = || cluster(3, 7, 1_000);
+    let restarted = || busy().hours(evenly).hours(restarts);
+    assert_eq!(peaks(restarted()), [1_800.0, 9_000.0, 3.0]);
+    assert_eq!(judge(&restarted()).verdict, Verdict::Keep);
+    let lopsided = busy().hours(uneven).hours(evenly);
+    assert_eq!(peaks(lopsided), [1_800.0, 9_000.0, 3.0]);
+    // The release before measures no rates of the cluster, so only the sum is known.
+    assert_eq!(peaks(restarted().hours(older)), [2_700.0, 13_500.0, 4.5]);
+}
+
+#[test]
 fn hours_of_a_wrong_clock_do_not_count_and_no_number_is_too_large() {
     let odd = |hour| Hour {
         hour,
-        ..Hour::from(vec![u32::MAX; 9])
+        ..Hour::from(vec![u32::MAX; 14])
     };
     let wrong = [0, NOW - HOURS_MAX, NOW + 1, u32::MAX].map(odd);
     let advice = judge(&cluster(3, 7, 400).each(|_, history| history.hours.extend(wrong)));

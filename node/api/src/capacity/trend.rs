@@ -35,13 +35,13 @@ pub(super) struct Trend {
 }
 
 impl Trend {
-    /// The trend of a share; `None` if there are too few weeks, or it does not clearly rise.
+    /// The trend of a share; `None` if there are too few weeks, or it does not clearly rise. A week with 0 was not measured.
     pub(super) fn of(weeks: &[(f64, Load)], share: impl Fn(&Load) -> f64) -> Option<Self> {
-        if weeks.len() < WEEKS_MIN {
+        let points = weeks.iter().map(|(day, load)| (*day, share(load)));
+        let points: Vec<(f64, f64)> = points.filter(|(_, share)| *share > 0.0).collect();
+        if points.len() < WEEKS_MIN {
             return None;
         }
-        let points = weeks.iter().map(|(day, load)| (*day, share(load)));
-        let points: Vec<(f64, f64)> = points.collect();
         let mut slopes = Vec::new();
         for (at, (day, value)) in points.iter().enumerate() {
             let earlier = points.iter().skip(at + 1);

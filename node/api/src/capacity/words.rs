@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::judge::TIGHT;
-use super::{Advice, Forecast, Loss, NodePeaks, Source, Verdict};
+use super::{Advice, Figure, Forecast, Loss, NodePeaks, Source, Verdict};
 
 /// The English text of each key. `{name}` stands for the value of this name.
 #[rustfmt::skip]
@@ -34,17 +34,21 @@ pub const ENGLISH: &[(&str, &str)] = &[
     ("first_processor", "The processors that the worst loss leaves run out first,"),
     ("first_sessions", "The room for sessions runs out first,"),
     ("first_memory", "Memory runs out first,"),
+    ("first_ticket_memory", "The memory that all tickets may take runs out first,"),
     ("when_now", "as the peak has already shown"),
     ("when_soon", "within two weeks"),
     ("when_weeks", "in about {weeks} weeks"),
     ("remedy_processor", "."),
     ("remedy_sessions", ": raise tickets.max_sessions, because more nodes add no room."),
     ("remedy_memory", ": give every node more, because each holds all sessions."),
+    ("remedy_ticket_memory", ": its limit is fixed, so shorten the life of sessions, or read fewer attributes."),
     ("no_trend", "It takes four weeks of history to say what runs out first;"),
     ("nothing", "No trend reaches a limit within a year;"),
     ("nearest_processor", "the processors are nearest to their limit, at {percent} % after the worst loss."),
     ("nearest_sessions", "sessions are nearest to their limit, at {percent} %."),
     ("nearest_memory", "memory is nearest to its limit, at {percent} %."),
+    ("nearest_ticket_memory", "the memory of all tickets is nearest to its limit, at {percent} %."),
+    ("nearest_alone", "the processors are nearest to their limit, at {percent} %."),
     ("basis_none", "No node has measured anything yet."),
     ("basis_hour", "This rests on less than an hour of peaks."),
     ("basis_hours", "This rests on the peaks of {hours} hours."),
@@ -115,7 +119,7 @@ pub fn english(sentence: &[Phrase]) -> String {
 /// Whether the number of nodes is right, what a loss would do, and what runs out first.
 pub fn sentences(advice: &Advice) -> [Vec<Phrase>; 3] {
     let first = advice.forecasts.first();
-    let first = first.map_or(Vec::new(), |first| runs_out(first, advice.has_trend));
+    let first = first.map_or(Vec::new(), |first| runs_out(first, advice));
     [size(advice), losses(advice), first]
 }
 
@@ -216,15 +220,20 @@ fn losses(advice: &Advice) -> Vec<Phrase> {
     all
 }
 
-fn runs_out(first: &Forecast, has_trend: bool) -> Vec<Phrase> {
+fn runs_out(first: &Forecast, advice: &Advice) -> Vec<Phrase> {
     let about = |key: &str| Phrase::new(&format!("{key}_{}", first.figure.name()));
     let when = match first.days_left {
         None => {
-            let why = if has_trend { "nothing" } else { "no_trend" };
-            return vec![
-                Phrase::new(why).spaced(),
-                about("nearest").percent(first.share),
-            ];
+            let why = if advice.has_trend {
+                "nothing"
+            } else {
+                "no_trend"
+            };
+            let nearest = match (first.figure, &advice.node_loss) {
+                (Figure::Processor, None) => Phrase::new("nearest_alone"),
+                _ => about("nearest"),
+            };
+            return vec![Phrase::new(why).spaced(), nearest.percent(first.share)];
         }
         Some(0) => Phrase::new("when_now"),
         Some(1..=14) => Phrase::new("when_soon"),

@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use castor_api::capacity::{self, Advice, Cluster, History, Node, Source};
+use castor_api::status::order;
 use castor_ops::capacity::Recorder;
 use castor_proto::ids::{NodeName, ZoneName};
 
@@ -63,15 +64,13 @@ impl Admin {
     }
 
     async fn histories(&self) -> Result<Cluster, Hindrance> {
+        let mut older = Vec::new();
+        if let Some(questions) = &self.questions {
+            older = questions.older(ABOUT).await;
+        }
         let (mut answers, _) = self.ask_others::<History>(ABOUT, &()).await?;
         if let Some(recorder) = &self.recorder {
             answers.push(recorder.history().await);
-        }
-        let mut older = Vec::new();
-        if let Some(questions) = &self.questions {
-            let know = questions.nodes(ABOUT);
-            older = questions.linked().await;
-            older.retain(|node| !know.contains(node));
         }
         let node = |(name, zone): (NodeName, Option<ZoneName>)| {
             let at = answers.iter().position(|one| one.node == name.as_str());
@@ -88,13 +87,14 @@ impl Admin {
         let status = self.handle.status().await.map_err(Hindrance::NotNow)?;
         let peers = status.peers.into_iter().map(|peer| (peer.node, peer.zone));
         let mut members: Vec<_> = peers.chain([(status.me.node, status.zone)]).collect();
-        members.sort_by(|one, other| one.0.cmp(&other.0));
+        members.sort_by(|one, other| order(one.0.as_str()).cmp(&order(other.0.as_str())));
         members.dedup_by(|one, other| one.0 == other.0);
         let config = self.config.load();
         Ok(Cluster {
             now_ms: self.handle.date_now(),
             nodes: members.into_iter().map(node).collect(),
             max_sessions: config.tickets.max_sessions,
+            max_ticket_bytes: castor_replication::engine::BYTES_MAX,
             voters: config.voters().iter().map(ToString::to_string).collect(),
             view_size: config.cluster.view_size,
         })

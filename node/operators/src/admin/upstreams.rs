@@ -104,9 +104,7 @@ impl Admin {
 async fn list(State(admin): State<Admin>) -> Response {
     let mut older = Vec::new();
     if let Some(questions) = &admin.questions {
-        older = questions.linked().await;
-        let newer = questions.nodes(TRIAL);
-        older.retain(|node| !newer.contains(node));
+        older = questions.older(TRIAL).await;
     }
     let config = admin.config.load();
     let public_url = config.http.public_url.as_ref();

@@ -84,7 +84,7 @@ fn peak(peak: &Peak) -> Value {
         peak => number(peak.peak),
         limit => peak.limit.map(number),
         percent => peak.share.map(percent),
-        at => peak.at_ms,
+        hour => peak.hour(),
     }
 }
 

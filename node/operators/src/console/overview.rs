@@ -10,7 +10,7 @@ use minijinja::{Value, context};
 use super::{Console, Page, SignedInRequest};
 use crate::admin::{Activity, Throttled};
 use castor_api::doctor::{self, Outcome, Picture};
-use castor_api::status::Member;
+use castor_api::status::{Member, order};
 
 pub(super) const PAGE: Page = Page {
     name: "overview",
@@ -127,7 +127,7 @@ fn nodes(picture: &Picture) -> Vec<Value> {
         ..status.own()
     };
     let mut all: Vec<&Member> = status.members.iter().chain([&own]).collect();
-    all.sort_by_key(|node| node.order());
+    all.sort_by_key(|member| order(&member.node));
     let rows = all.into_iter().map(|node| {
         let is_asked = node.is_self == Some(true);
         let own = status.version.as_deref().filter(|_| is_asked);

@@ -15,7 +15,7 @@ use castor_config::words::hexadecimal;
 
 const FORMAT: &str = "castor-peaks";
 const VERSION: u32 = 1;
-/// More is not read. The largest file that is written has a fifth of it.
+/// More is not read. The largest file that is written has a third of it.
 const BYTES_MAX: u64 = 1_000_000;
 
 /// Hours by their number.

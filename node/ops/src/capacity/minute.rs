@@ -13,6 +13,8 @@ const APART: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub(super) at: Instant,
+    /// Nodes that may be serving, this one included.
+    pub(super) nodes: u32,
     pub(super) sign_ins: f64,
     pub(super) tickets: f64,
     /// Seconds of processor time.
@@ -43,13 +45,24 @@ impl Minute {
         // The first seconds after a start do not stand for a whole minute.
         let seconds = age(then).max(MINUTE).as_secs_f64();
         let rate = |of: fn(&Reading) -> f64, unit: f64| {
-            ((of(&now) - of(then)) * unit / seconds).round() as u32
+            let steps = self.0.iter().zip(self.0.iter().skip(1).chain([&now]));
+            let of_all =
+                steps.map(|(from, to)| (of(to) - of(from)) * f64::from(from.nodes.max(to.nodes)));
+            [of(&now) - of(then), of_all.sum()].map(|count| (count * unit / seconds).round() as u32)
         };
+        let rates = [
+            rate(|one| one.sign_ins, 60.0),
+            rate(|one| one.tickets, 60.0),
+            rate(|one| one.processor, 1000.0),
+            rate(|one| one.passwords, 1000.0),
+        ];
+        let [sign_ins, tickets, processor, passwords] = rates.map(|[own, _]| own);
         Hour {
-            sign_ins: rate(|one| one.sign_ins, 60.0),
-            tickets: rate(|one| one.tickets, 60.0),
-            processor: rate(|one| one.processor, 1000.0),
-            passwords: rate(|one| one.passwords, 1000.0),
+            sign_ins,
+            tickets,
+            processor,
+            passwords,
+            cluster_rates: rates.map(|[_, of_all]| of_all),
             ..Hour::default()
         }
     }
@@ -73,6 +86,7 @@ mod tests {
         ] {
             let rates = minute.until(Reading {
                 at: start + Duration::from_secs(second),
+                nodes: 3,
                 sign_ins: 0.0,
                 tickets: count,
                 processor: count,
@@ -83,6 +97,29 @@ mod tests {
                 (tickets, processor),
                 "{second}"
             );
+        }
+    }
+
+    #[test]
+    fn the_rate_of_the_cluster_is_about_the_same_while_a_node_is_away_and_never_less() {
+        let start = castor_config::clock::monotonic();
+        // The burst comes right after the node is back.
+        for (burst, own, cluster) in [(600.0, 1_800, 3_900), (6_600.0, 3_700, 9_600)] {
+            let (mut minute, mut peak, mut tickets) = (Minute::default(), Hour::default(), 0.0);
+            for step in 0..40 {
+                let nodes = if (10..25).contains(&step) { 2 } else { 3 };
+                tickets += if step == 25 { burst } else { 600.0 } / f64::from(nodes);
+                peak = peak.join(minute.until(Reading {
+                    at: start + Duration::from_secs(10 * step),
+                    nodes,
+                    sign_ins: 0.0,
+                    tickets,
+                    processor: 0.0,
+                    passwords: 0.0,
+                }));
+            }
+            assert_eq!(peak.rates(), [0, own, 0, 0]);
+            assert_eq!(peak.cluster_rates, [0, cluster, 0, 0]);
         }
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use castor_api::capacity::{Advice, History, Hour};
 use castor_config::{Live, clock};
+use castor_proto::message::Phase;
 use castor_proto::ticket::TicketKind;
 use castor_replication::driver::{Handle, Readiness, state_of};
 use prometheus::{Counter, GaugeVec, IntGauge, Opts, Registry};
@@ -161,8 +162,17 @@ impl Recorder {
             passwords,
             ..
         } = &self.0.parts;
+        let peers = handle
+            .status()
+            .await
+            .map(|status| status.peers)
+            .unwrap_or_default();
+        let ready = peers
+            .iter()
+            .filter(|peer| state_of(peer.phase, peer.there) == "ready");
         let reading = Reading {
             at: clock::monotonic(),
+            nodes: may_be_serving(peers.iter().map(|peer| peer.phase)),
             sign_ins: audit.count(Action::TicketGrantingTicketCreated) as f64,
             tickets: TICKETS
                 .iter()
@@ -177,14 +187,6 @@ impl Recorder {
             return;
         }
         let rates = lock(&self.0.minute).until(reading);
-        let peers = handle
-            .status()
-            .await
-            .map(|status| status.peers)
-            .unwrap_or_default();
-        let ready = peers
-            .iter()
-            .filter(|peer| state_of(peer.phase, peer.there) == "ready");
         // A node also refuses sign-ins when it holds twice its limit, ended sessions included.
         let gauges = handle.store().gauges();
         let held = gauges.held(TicketKind::Tgt);
@@ -195,7 +197,14 @@ impl Recorder {
             nodes: u32::try_from(ready.count() + 1).unwrap_or_default(),
             sessions: u32::try_from(sessions).unwrap_or_default(),
             memory: u32::try_from(memory).unwrap_or_default(),
+            ticket_memory: u32::try_from((gauges.bytes() >> 20) + 1).unwrap_or_default(),
             ..rates
         });
     }
+}
+
+/// This node, and the peers that have not said that they leave or start. A silent one may be serving behind a cut.
+fn may_be_serving(peers: impl Iterator<Item = Option<Phase>>) -> u32 {
+    let peers = peers.filter(|phase| matches!(phase, None | Some(Phase::Ready)));
+    u32::try_from(peers.count() + 1).unwrap_or(u32::MAX)
 }

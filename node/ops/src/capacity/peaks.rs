@@ -107,11 +107,18 @@ mod tests {
         peaks.raise(at(500_001, 10));
         peaks.save();
         assert_eq!(peaks.problem(), None);
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), STORED);
+        assert_eq!(Peaks::open(path.clone()).hours(), peaks.hours());
+        let row = Vec::from(peaks.hours()[0]);
+        assert_eq!(row[..9], [500_000, 3, 60, 900, 12_000, 450, 300, 180, 0]);
+        assert_eq!(row[9..], [u32::MAX; 4]);
         peaks.raise(at(500_001, 20_000));
+        let next = Vec::from_iter(500_002..500_015);
+        peaks.raise(Hour::from(next.clone()));
         peaks.save();
-        let row = Vec::from(Peaks::open(path).hours()[1]);
-        assert_eq!(row, [500_001, 3, 5, 70, 20_000, 40, 20, 179]);
+        let hours = Peaks::open(path).hours();
+        assert_eq!(Vec::from(hours[2]), next);
+        let row = Vec::from(hours[1]);
+        assert_eq!(row[..8], [500_001, 3, 5, 70, 20_000, 40, 20, 179]);
     }
 
     #[test]
@@ -164,7 +171,7 @@ mod tests {
         let peaks = Peaks::open(path.clone());
         let largest = |hour| Hour {
             hour,
-            ..Hour::from(vec![u32::MAX; 8])
+            ..Hour::from(vec![u32::MAX; 13])
         };
         let last = 500_000 + HOURS_MAX;
         for hour in (500_000..=last).chain([900_000, 7, last + 1, last + 2]) {
@@ -173,6 +180,6 @@ mod tests {
         let hours: Vec<u32> = peaks.hours().iter().map(|one| one.hour).collect();
         assert_eq!(hours, Vec::from_iter(500_003..=last + 2));
         peaks.save();
-        assert!(path.metadata().unwrap().len() < 210_000);
+        assert!(path.metadata().unwrap().len() < 330_000);
     }
 }
