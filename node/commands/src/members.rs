@@ -6,7 +6,7 @@ use super::client::{Client, NodeArgs, encode, read_answer};
 use super::table::{self, Column, cell};
 use super::{Done, Failure, print, print_json, say};
 use castor_api::members::{Judged, Members};
-use castor_api::status::Member;
+use castor_api::status::{Member, order};
 use castor_proto::ids::NodeName;
 
 /// Shows the members of the cluster, removes those that are gone for good, and bans those that must not come back.
@@ -133,8 +133,7 @@ fn list(node: &NodeArgs, json: bool) -> Done {
         ("STATE", |one| cell(&one.state)),
         ("INCARNATION", |one| cell(&one.incarnation)),
     ];
-    print(&table::of(
-        &columns,
-        &read_answer::<Members>(&answer)?.members,
-    ))
+    let mut members = read_answer::<Members>(&answer)?.members;
+    members.sort_by(|one, other| order(&one.node).cmp(&order(&other.node)));
+    print(&table::of(&columns, &members))
 }

@@ -252,6 +252,14 @@ fn missing_history_is_named_and_does_not_make_the_load_look_lighter() {
 }
 
 #[test]
+fn a_node_that_is_down_is_asked_for_before_a_new_one() {
+    for cluster in [cluster(3, 7, 100), cluster(4, 7, 1_000)] {
+        let said = &judge(&cluster.lacking(1, Source::NoAnswer)).sentences[0];
+        assert!(said.starts_with("First bring back cas2,"), "{said}");
+    }
+}
+
+#[test]
 fn only_peaks_of_one_hour_add_up_and_sessions_never_do() {
     let in_turns = cluster(3, 7, 400).hours(|at, age, one| {
         if age == 10 + at as u32 {

@@ -13,13 +13,14 @@ pub const ENGLISH: &[(&str, &str)] = &[
     ("keep", "Keep the {nodes} nodes: they carry the peak, and nothing shows that one could go."),
     ("keep_three", "Keep the 3 nodes: they carry the peak, and no cluster should have fewer."),
     ("too_few", "Add nodes until there are three, whatever the load: with fewer, people notice when one dies."),
+    ("bring_back", "First bring back {names}, or replace what is lost: the nodes that answer are too few."),
     ("add", "Add one node:"),
     ("add_in", "Add one node in the zone {which}:"),
     ("remove", "If the busiest day of your year is among those measured, you can remove {which}:"),
     ("afterwards", "the peak would then take {percent} % of the processors that the worst loss leaves."),
     ("more_threads", "Do not add a node, but raise node.threads or authn.password.threads: the nodes cannot use all their processors."),
-    ("more_processors", "One node more is not enough for the peak: give each node more processors, or add several nodes, up to thirty."),
-    ("more_machines", "One node more does not help, because all share one machine: give it more processors, or each node its own machine."),
+    ("more_processors", "The peak takes over 80 % of the processors after a loss, or soon will, even with one node more: give each node more processors, or add several nodes, up to thirty."),
+    ("more_machines", "The peak takes over 80 % of the processors after a loss, or soon will, and all nodes share one machine: give it more processors, or each node its own machine."),
     ("too_early", "So far the {nodes} nodes are enough, but it takes a week of history to say whether their number is right."),
     ("alone", "If the only node is lost, nobody can sign in, and all sessions end"),
     ("node_loss", "At the peak, the loss of a node would leave the others at {percent} % of their processors"),
@@ -164,9 +165,16 @@ pub fn basis(advice: &Advice) -> Vec<Phrase> {
 }
 
 fn size(advice: &Advice) -> Vec<Phrase> {
-    let there = advice.nodes.iter();
-    let nodes = there.filter(|one| one.source != Source::NoAnswer).count();
+    let silent = advice
+        .nodes
+        .iter()
+        .filter(|one| one.source == Source::NoAnswer);
+    let silent: Vec<&str> = silent.map(|one| one.node.as_str()).collect();
+    let nodes = advice.nodes.len() - silent.len();
     let key = match advice.verdict {
+        Verdict::TooFew | Verdict::Add | Verdict::MoreProcessors if !silent.is_empty() => {
+            return vec![Phrase::new("bring_back").with("names", silent.join(", "))];
+        }
         Verdict::Keep if nodes == 3 => "keep_three",
         Verdict::Keep => "keep",
         Verdict::TooFew => "too_few",
