@@ -33,7 +33,7 @@ pub struct Hour {
     pub memory: u32,
     /// MiB of all tickets, as the node estimates them; 0 if not measured.
     pub ticket_memory: u32,
-    /// The rates of the cluster, if every node that had not left or was starting was as busy as this one. They stay the same
+    /// The rates of the cluster, if every node that neither drained nor started was as busy as this one. They stay the same
     /// while the node carries the load of one that restarts. In the order of [`Hour::rates`]; `u32::MAX` if not measured.
     pub cluster_rates: [u32; 4],
 }
