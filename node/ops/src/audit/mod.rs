@@ -268,7 +268,7 @@ struct Running {
     /// Its configuration, to notice a change.
     config: String,
     /// Gets the events that it could not write, at its end.
-    left: Receiver<Vec<String>>,
+    left: Receiver<remote::Unsent>,
 }
 
 struct Inner {

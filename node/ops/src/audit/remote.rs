@@ -60,6 +60,22 @@ struct Queue {
     file: Option<PathBuf>,
 }
 
+/// The events that an output has not written when it ends.
+#[derive(Default)]
+pub(super) struct Unsent {
+    pub(super) events: Vec<String>,
+    /// The file that may hold them, too. If the node is stopping, the next process reads it.
+    pub(super) spool: Option<PathBuf>,
+}
+
+impl Unsent {
+    /// Hands the events to the next output. The spool file goes, or the next process would send them again.
+    pub(super) fn take(self) -> Vec<String> {
+        let _ = self.spool.as_deref().map(remove);
+        self.events
+    }
+}
+
 /// The events for one collector.
 pub(super) struct Remote(Arc<Queue>);
 
@@ -131,7 +147,7 @@ impl Remote {
     }
 
     /// Stops after at most `patience`, and returns the events that are left.
-    pub(super) fn finish(&self, patience: Duration) -> Vec<String> {
+    pub(super) fn finish(&self, patience: Duration) -> Unsent {
         let end = monotonic() + patience;
         let mut state = self.0.lock();
         state.end = Some(end);
@@ -144,12 +160,10 @@ impl Remote {
             state = self.0.wait(state, left);
         }
         let left = state.waiting.drain(..);
-        let left = left.map(|one| one.json.to_string()).collect();
+        let events = left.map(|one| one.json.to_string()).collect();
         self.0.show(&state);
-        drop(state);
-        // The next output has them.
-        let _ = self.0.file.as_deref().map(remove);
-        left
+        let spool = self.0.file.clone();
+        Unsent { events, spool }
     }
 }
 

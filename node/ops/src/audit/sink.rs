@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use super::AuditError;
 use super::link::Peer;
-use super::remote::{Remote, left_in};
+use super::remote::{Remote, Unsent, left_in};
 use castor_config::types::{AuditOutput, SyslogTarget};
 
 /// Facility authpriv, severity informational.
@@ -167,10 +167,10 @@ impl Sink {
     }
 
     /// Ends the output. Returns the events that it could not write.
-    pub(super) fn finish(self) -> Vec<String> {
+    pub(super) fn finish(self) -> Unsent {
         let left = match self {
             Self::Remote(remote) => return remote.finish(LAST),
-            Self::Syslog(_) => return Vec::new(),
+            Self::Syslog(_) => return Unsent::default(),
             Self::Stdout(mut out) => out.flush().err().map(|_| out.into_parts().1),
             Self::File { mut file, .. } => file.flush().err().map(|_| file.into_parts().1),
         };
@@ -178,7 +178,10 @@ impl Sink {
         let left = String::from_utf8_lossy(&left);
         // The first line may have been written in part.
         let is_event = |line: &&str| serde_json::from_str::<Value>(line).is_ok();
-        left.lines().filter(is_event).map(str::to_owned).collect()
+        Unsent {
+            events: left.lines().filter(is_event).map(str::to_owned).collect(),
+            spool: None,
+        }
     }
 
     pub(super) fn reopen(&mut self) -> io::Result<()> {

@@ -12,6 +12,7 @@ use super::Message;
 use super::line::head;
 use super::recent::{Recent, RecentEvent};
 use super::refusal::RecentRefusal;
+use super::remote::Unsent;
 use super::sink::Sink;
 
 pub(super) struct Writer {
@@ -26,7 +27,7 @@ pub(super) struct Writer {
     pub(super) refusals: Recent<RecentRefusal>,
     pub(super) releases: Recent<RecentRefusal>,
     /// Gets what an earlier output could not write, at its end.
-    pub(super) before: Option<Receiver<Vec<String>>>,
+    pub(super) before: Option<Receiver<Unsent>>,
 }
 
 /// How often a failed output is tried again when no event comes.
@@ -49,11 +50,11 @@ impl Writer {
         self.continue_with(left);
     }
 
-    fn continue_with(&mut self, left: Option<Result<Vec<String>, RecvTimeoutError>>) {
+    fn continue_with(&mut self, left: Option<Result<Unsent, RecvTimeoutError>>) {
         let lines = match left {
             None | Some(Err(RecvTimeoutError::Timeout)) => return,
             Some(Err(RecvTimeoutError::Disconnected)) => Vec::new(),
-            Some(Ok(lines)) => lines,
+            Some(Ok(unsent)) => unsent.take(),
         };
         self.before = None;
         for json in lines {
@@ -64,7 +65,7 @@ impl Writer {
     }
 
     /// Writes until the record is closed or gets another output. Returns the events that could not be written.
-    pub(super) fn run(mut self, queue: &Receiver<Message>) -> Vec<String> {
+    pub(super) fn run(mut self, queue: &Receiver<Message>) -> Unsent {
         let mut busy = false;
         loop {
             let message = match queue.try_recv() {

@@ -15,11 +15,15 @@ use castor_config::types::{AuditOutput, HostPort, SyslogTarget};
 fn config(address: SocketAddr) -> castor_config::Audit {
     let mut config = castor_config::Config::defaults().unwrap().audit;
     config.output = AuditOutput::Syslog;
-    config.syslog = SyslogTarget::Tcp(HostPort {
+    config.syslog = SyslogTarget::Tcp(host_and_port(address));
+    config
+}
+
+fn host_and_port(address: SocketAddr) -> HostPort {
+    HostPort {
         host: address.ip().to_string(),
         port: address.port(),
-    });
-    config
+    }
 }
 
 fn started(config: &castor_config::Audit, file: &Path) -> Audit {
@@ -112,15 +116,15 @@ fn no_event_is_lost_while_the_collector_restarts() {
 fn events_outlast_a_restart_of_the_node_without_a_collector() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("waiting");
-    let (absent, address) = reserved();
+    let (_absent, address) = reserved();
     let audit = started(&config(address), &file);
     record(&audit, 0..3);
     audit.flush(Duration::from_secs(10));
     drop(audit);
     assert_eq!(std::fs::read_to_string(&file).unwrap().lines().count(), 3);
-    absent.listen(1).unwrap();
-    let collector = TcpListener::from(absent);
-    let audit = started(&config(address), &file);
+    // Another port: the sender of the first run may still try the old one, which a stopped process would not.
+    let collector = TcpListener::bind("127.0.0.1:0").unwrap();
+    let audit = started(&config(collector.local_addr().unwrap()), &file);
     record(&audit, 3..4);
     let mut stream = accepted(&collector);
     assert_eq!(people(&mut stream, 4), users(0..4));
@@ -129,12 +133,33 @@ fn events_outlast_a_restart_of_the_node_without_a_collector() {
 }
 
 #[test]
+fn the_spool_file_outlasts_an_output_that_has_no_successor() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("waiting");
+    let (_absent, address) = reserved();
+    let peer = Peer {
+        place: host_and_port(address),
+        tls: None,
+        host: "cas1".to_owned(),
+    };
+    let gauge = IntGauge::new("waiting", "Events that wait.").unwrap();
+    let remote = Remote::start(peer, 10, gauge, (Some(file.clone()), &[])).unwrap();
+    remote.push("{}").unwrap();
+    remote.settle(Duration::ZERO);
+    drop(remote.finish(Duration::from_secs(10)));
+    assert_eq!(left_in(&file), ["{}"]);
+}
+
+#[test]
 fn another_output_gets_what_an_absent_collector_has_not_taken() {
     let folder = tempfile::tempdir().unwrap();
     let (_absent, address) = reserved();
     let mut config = config(address);
-    let audit = started(&config, &folder.path().join("waiting"));
+    let spool = folder.path().join("waiting");
+    let audit = started(&config, &spool);
     record(&audit, 0..3);
+    audit.flush(Duration::from_secs(10));
+    assert!(spool.exists());
     let log = folder.path().join("audit.log");
     config.output = AuditOutput::File;
     config.file = Some("/nonexistent/audit.log".into());
@@ -151,4 +176,5 @@ fn another_output_gets_what_an_absent_collector_has_not_taken() {
         event["who"].as_str().unwrap().to_owned()
     });
     assert_eq!(written.collect::<Vec<_>>(), users(0..7));
+    assert!(!spool.exists(), "the next start would send them again");
 }
