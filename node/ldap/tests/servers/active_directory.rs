@@ -7,9 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::support::{
-    NEW, OLD, Running, account, change, identity, own_address, secret, settings, skip,
-};
+use crate::support::{NEW, OLD, Running, account, change, identity, own_address, secret, settings};
 use castor_ldap::state::{Problem, Refusal};
 use castor_ldap::{
     Directory, Groups, Lookup, NewPassword, Security, Settings, SignIn, Weakness, dn, filter,
@@ -80,10 +78,10 @@ impl Samba {
     async fn start(folder: &Path) -> Result<Self, String> {
         let is_there = |path: &str| Path::new(path).exists();
         if !is_there("/usr/sbin/samba") || !is_there("/usr/share/samba/setup") {
-            return Err("samba-ad-dc and samba-ad-provision are not installed".to_owned());
+            return Err("Samba is missing; `make install-tools` installs it".to_owned());
         }
         if fs::metadata("/proc/self").unwrap().uid() != 0 {
-            return Err("it takes root".to_owned());
+            return Err("Samba needs root; `make unit` skips this test without it".to_owned());
         }
         let address = own_address();
         let tls = identity(folder, address);
@@ -240,10 +238,7 @@ async fn changes_passwords(samba: &Samba) {
 #[tokio::test]
 async fn people_of_an_active_directory() {
     let folder = tempfile::tempdir().unwrap();
-    let samba = match Samba::start(folder.path()).await {
-        Ok(samba) => samba,
-        Err(why) => return skip("people of an Active Directory", &why),
-    };
+    let samba = Samba::start(folder.path()).await.unwrap();
     tells_the_state_of_accounts(&samba).await;
     finds_people_and_groups(&samba).await;
     tells_every_value(&samba).await;

@@ -5,9 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{
-    NEW, OLD, Running, account, change, identity, own_address, secret, settings, skip,
-};
+use crate::support::{NEW, OLD, Running, account, change, identity, own_address, secret, settings};
 use castor_ldap::{Directory, NewPassword, Security, SignIn, Weakness, dn};
 
 const SLAPD: &str = "/usr/sbin/slapd";
@@ -85,7 +83,7 @@ pub(crate) async fn start(
         .arg("-l")
         .arg(folder.join("people.ldif"))
         .output()
-        .unwrap();
+        .unwrap_or_else(|error| panic!("{SLAPD}: {error}; `make install-tools` installs it"));
     let says = String::from_utf8_lossy(&filled.stderr);
     assert!(filled.status.success(), "{says}");
     let mut server = Command::new(SLAPD);
@@ -104,14 +102,6 @@ pub(crate) fn free() -> SocketAddr {
     listener.local_addr().unwrap()
 }
 
-pub(crate) fn is_missing() -> bool {
-    let is_missing = !Path::new(SLAPD).exists();
-    if is_missing {
-        skip("new passwords in OpenLDAP", "slapd is not installed");
-    }
-    is_missing
-}
-
 async fn signs_in(directory: &Directory, user: &str, password: &str) -> bool {
     let answer = directory.sign_in(user, &secret(password)).await.unwrap();
     matches!(answer, SignIn::Accepted(..))
@@ -119,9 +109,6 @@ async fn signs_in(directory: &Directory, user: &str, password: &str) -> bool {
 
 #[tokio::test]
 async fn whoever_knows_the_old_password_gets_a_new_one() {
-    if is_missing() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let at = free();
     let tls = identity(folder.path(), at.ip());
@@ -166,9 +153,6 @@ async fn whoever_knows_the_old_password_gets_a_new_one() {
 
 #[tokio::test]
 async fn a_wrong_old_password_counts_once() {
-    if is_missing() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let at = free();
     let tls = identity(folder.path(), at.ip());
@@ -191,9 +175,6 @@ async fn a_wrong_old_password_counts_once() {
 
 #[tokio::test]
 async fn without_rights_of_the_account_people_change_what_they_can_sign_in_with() {
-    if is_missing() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let at = free();
     let tls = identity(folder.path(), at.ip());

@@ -9,8 +9,9 @@ use std::time::Duration;
 use castor_ldap::{Directory, Error, Security, Server, SignIn};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
+use tokio::time::Instant;
 
-use crate::password::{SUFFIX, free, is_missing, start};
+use crate::password::{SUFFIX, free, start};
 use crate::support::{OLD, account, identity, secret, settings};
 
 /// Time for one answer.
@@ -21,10 +22,11 @@ async fn sign_in(directory: &Directory) -> Result<SignIn, Error> {
 }
 
 #[tokio::test]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "tells which logins ran into the time-out"
+)]
 async fn nobody_is_sent_away_when_the_first_of_two_servers_hangs() {
-    if is_missing() {
-        return;
-    }
     for security in [Security::Tls, Security::StartTls] {
         let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (first, second) = (free(), free());
@@ -53,19 +55,18 @@ async fn nobody_is_sent_away_when_the_first_of_two_servers_hangs() {
             let answer = one.await.unwrap();
             assert!(matches!(answer, Ok(SignIn::Accepted(..))), "{answer:?}");
         }
-        first_server.signal("STOP");
-        let all = async {
-            for number in 0..7 {
-                let answer = sign_in(&directory).await;
-                assert!(
-                    matches!(answer, Ok(SignIn::Accepted(..))),
-                    "{number}: {answer:?}"
-                );
-            }
-        };
-        // The first person waits for one answer in vain, and nobody else does.
-        let all = tokio::time::timeout(ANSWER * 2, all).await;
-        assert!(all.is_ok(), "{security:?}: more than one has waited");
+        first_server.freeze().await;
+        let mut delayed = 0;
+        for number in 0..7 {
+            let started = Instant::now();
+            let answer = sign_in(&directory).await;
+            assert!(
+                matches!(answer, Ok(SignIn::Accepted(..))),
+                "{number}: {answer:?}"
+            );
+            delayed += usize::from(started.elapsed() >= ANSWER);
+        }
+        assert!(delayed <= 1, "{security:?}: {delayed} logins timed out");
     }
 }
 

@@ -31,12 +31,6 @@ pub(crate) fn secret(text: &str) -> Zeroizing<String> {
     Zeroizing::new(text.to_owned())
 }
 
-/// Reports that a test was skipped. It bypasses the test harness, which hides the output of passing
-/// tests.
-pub(crate) fn skip(what: &str, why: &str) {
-    let _ = writeln!(std::io::stderr(), "skipped: {what}: {why}");
-}
-
 /// An address of this machine that no other test uses.
 pub(crate) fn own_address() -> IpAddr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
@@ -107,11 +101,26 @@ impl Running {
             Ok(false) | Err(_) => Err(fs::read_to_string(log).unwrap()),
         }
     }
-}
 
-impl Running {
+    /// Stops the server with SIGSTOP. Its threads go on answering until one of them has handled the signal, so this waits
+    /// for all of them.
+    pub(crate) async fn freeze(&self) {
+        self.signal("STOP");
+        let is_stopped = |thread: std::io::Result<fs::DirEntry>| {
+            let status = thread.and_then(|thread| fs::read_to_string(thread.path().join("status")));
+            status.is_ok_and(|status| status.contains("State:\tT"))
+        };
+        let threads = format!("/proc/{}/task", self.0.id());
+        let stopped = async {
+            while !fs::read_dir(&threads).unwrap().all(is_stopped) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(SOON, stopped).await.unwrap();
+    }
+
     /// Sends a signal to all processes that it has started.
-    pub(crate) fn signal(&self, name: &str) {
+    fn signal(&self, name: &str) {
         let group = format!("-{}", self.0.id());
         let _ = Command::new("kill")
             .args([&format!("-{name}"), "--", &group])
