@@ -6,7 +6,7 @@ use castor_commands::Programs;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    if let Some(revision) = option_env!("CASTOR_REVISION") {
+    if let Some(revision) = option_env!("CASTOR_REVISION").or(option_env!("CASTOR_COMMIT")) {
         castor_ops::metrics::built_from(revision);
     }
     if option_env!("CASTOR_BUILD") == Some("profiled") {

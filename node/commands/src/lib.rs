@@ -43,10 +43,10 @@ use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use castor_config::Sources;
-use castor_ops::metrics::{VERSION, build};
+use castor_ops::metrics::{VERSION, build, revision};
 use clap::{Parser, Subcommand};
 
-/// A CAS single sign-on server that is its own high-availability cluster.
+/// An SSO server (CAS, SAML 2, OIDC) that is its own highly available cluster.
 #[derive(Debug, Parser)]
 #[command(name = "castor", version, long_version = long_version(), max_term_width = 100)]
 #[command(
@@ -127,7 +127,8 @@ pub struct Programs {
 
 /// What `--version` prints after the name. Scripts take the version as the second word of one line.
 fn long_version() -> &'static str {
-    static TEXT: LazyLock<String> = LazyLock::new(|| format!("{VERSION} ({} build)", build()));
+    static TEXT: LazyLock<String> =
+        LazyLock::new(|| format!("{VERSION} (revision {}, {} build)", revision(), build()));
     &TEXT
 }
 

@@ -59,13 +59,17 @@ fn the_program_and_its_node_name_the_same_build() {
     let build = if is_profiled { "profiled" } else { "plain" };
     let version = concat!("castor ", env!("CARGO_PKG_VERSION"));
     assert_eq!(castor(&["-V"]).out, format!("{version}\n"));
+    let revision = option_env!("CASTOR_REVISION").or(option_env!("CASTOR_COMMIT"));
+    let revision = revision.unwrap_or("unknown");
     assert_eq!(
         castor(&["--version"]).out,
-        format!("{version} ({build} build)\n")
+        format!("{version} (revision {revision}, {build} build)\n")
     );
     let house = House::new();
     let node = house.node("cas1").start();
     node.until_ready();
     let status = castor(&["status", "--socket", node.socket()]).out;
     assert!(status.contains(&format!("\nbuild: {build}\n")), "{status}");
+    let (_, metrics) = get(&node.ops, "/metrics");
+    assert!(metrics.contains(&format!("castor_build_info{{revision=\"{revision}\"")));
 }
