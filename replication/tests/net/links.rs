@@ -189,16 +189,17 @@ fn a_farewell_is_noticed_at_once() {
     let network = leaving.network.clone();
     let runtime = leaving.runtime.as_ref().unwrap();
     runtime.block_on(network.shutdown());
-    let mut said = false;
-    nodes[0].expect("farewell", Duration::from_secs(1), |event| match event {
-        NetEvent::Messages(_, messages) => {
-            said |= messages.contains(&stream(1));
-            None
+    // Different tasks report the two events, so they come in either order.
+    let (mut is_delivered, mut is_down) = (false, false);
+    let what = "the queued message and the farewell";
+    nodes[0].expect(what, Duration::from_secs(1), |event| {
+        match event {
+            NetEvent::Messages(_, messages) => is_delivered |= messages.contains(&stream(1)),
+            NetEvent::LinkDown(down) => is_down |= down == member,
+            _ => {}
         }
-        NetEvent::LinkDown(down) if down == member => Some(()),
-        _ => None,
+        (is_delivered && is_down).then_some(())
     });
-    assert!(said, "what was queued was sent first");
 }
 
 #[test]
