@@ -6,6 +6,7 @@ mod login_form;
 mod logout;
 mod passwords;
 mod proxy;
+mod public_paths;
 mod rest;
 mod saml_validate;
 mod throttle;

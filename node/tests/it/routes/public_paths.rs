@@ -1,0 +1,157 @@
+//! Generates the table of public paths in `docs/operating/exposing.md` from the router of a node.
+//!
+//! Operators block every path that the table lacks. A new route therefore fails this test until it has a row in
+//! [`GROUPS`] and the page is current. `CASTOR_BLESS=1` writes the page.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use axum::Router;
+
+use crate::util::Cluster;
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/exposing.md");
+const HEAD: &str = "| paths | used by | open to |\n|---|---|---|\n";
+
+/// A row of the table.
+struct PathGroup {
+    /// Whole paths, or their beginnings followed by `*`. The first group that matches takes the path.
+    patterns: &'static [&'static str],
+    used_by: &'static str,
+    open_to: &'static str,
+}
+
+const GROUPS: [PathGroup; 13] = [
+    PathGroup {
+        patterns: &[
+            "/cas",
+            "/cas/",
+            "/cas/login",
+            "/cas/logout",
+            "/cas/account*",
+            "/cas/assets/*",
+        ],
+        used_by: "browsers",
+        open_to: "all users",
+    },
+    PathGroup {
+        patterns: &["/cas/login/*", "/cas/clientredirect", "/cas/sp/*"],
+        used_by: "browsers and [external IdPs](upstream.md)",
+        open_to: "all users, and the IdPs",
+    },
+    PathGroup {
+        patterns: &["/cas/duo"],
+        used_by: "browsers that return from [Duo](duo.md)",
+        open_to: "all users",
+    },
+    PathGroup {
+        patterns: &[
+            "/cas/validate",
+            "/cas/serviceValidate",
+            "/cas/samlValidate",
+            "/cas/proxy*",
+            "/cas/p3/*",
+        ],
+        used_by: "CAS services",
+        open_to: "their servers",
+    },
+    PathGroup {
+        patterns: &["/cas/idp/*"],
+        used_by: "browsers, [SAML services](saml.md) and ECP clients",
+        open_to: "all users, the services and their federations",
+    },
+    PathGroup {
+        patterns: &["/idp/*"],
+        used_by: "the same, for services that knew a [Shibboleth IdP](shibboleth.md)",
+        open_to: "the same",
+    },
+    PathGroup {
+        patterns: &["/cas/oidc/*"],
+        used_by: "browsers, [OIDC clients](openid-connect.md) and devices",
+        open_to: "all users, and the clients' servers",
+    },
+    PathGroup {
+        patterns: &["/cas/oauth2.0/*"],
+        used_by: "the same, for OAuth 2 and the device grant",
+        open_to: "the same",
+    },
+    PathGroup {
+        patterns: &["/cas/v1/*"],
+        used_by: "API clients of the REST protocol; off unless `http.rest` is set",
+        open_to: "their hosts only: passwords can be tried here",
+    },
+    PathGroup {
+        patterns: &["/cas/console*"],
+        used_by: "operators and the help desk, in the [console](console.md)",
+        open_to: "the networks in `console.allow`",
+    },
+    PathGroup {
+        patterns: &["/cas/doctor"],
+        used_by: "[`castor doctor`](doctor.md), to check the reverse proxy",
+        open_to: "the nodes",
+    },
+    PathGroup {
+        patterns: &["/cas/actuator/health/*"],
+        used_by: "health checks of the reverse proxy",
+        open_to: "nobody: the proxy asks the nodes directly",
+    },
+    PathGroup {
+        patterns: &["/cas/status"],
+        used_by: "health checks that were set up for Apereo CAS 5",
+        open_to: "the same",
+    },
+];
+
+/// Trees of pages that are opened or blocked as a whole.
+const TREES: [&str; 2] = ["/cas/account/", "/cas/console/"];
+
+impl PathGroup {
+    fn matches(&self, path: &str) -> bool {
+        let mut patterns = self.patterns.iter();
+        patterns.any(|pattern| match pattern.strip_suffix('*') {
+            Some(start) => path.starts_with(start),
+            None => path == *pattern,
+        })
+    }
+}
+
+/// axum has no API to list routes, but its `Debug` output names each as `RouteId(7): "/path"`.
+fn list_paths(router: &Router) -> BTreeSet<String> {
+    let text = format!("{router:?}");
+    let (routes, _fallbacks) = text.split_once("fallback_router").unwrap();
+    let route = regex::Regex::new(r#"RouteId\(\d+\): "([^"]+)""#).unwrap();
+    let paths = route.captures_iter(routes).map(|found| {
+        let tree = TREES.iter().find(|tree| found[1].starts_with(**tree));
+        tree.map_or_else(|| found[1].to_owned(), |tree| format!("{tree}*"))
+    });
+    paths.collect()
+}
+
+fn render_table(mut paths: BTreeSet<String>) -> String {
+    let mut table = HEAD.to_owned();
+    for group in &GROUPS {
+        let own = paths.extract_if(.., |path| group.matches(path));
+        let own: Vec<String> = own.map(|path| format!("`{path}`")).collect();
+        assert!(!own.is_empty(), "no route matches {:?}", group.patterns);
+        let (own, used_by, open_to) = (own.join(", "), group.used_by, group.open_to);
+        writeln!(table, "| {own} | {used_by} | {open_to} |").unwrap();
+    }
+    assert!(paths.is_empty(), "add a group for {paths:?}");
+    table
+}
+
+#[tokio::test]
+async fn the_manual_lists_every_public_path() {
+    let cluster = Cluster::one().await;
+    let table = render_table(list_paths(&cluster.nodes[0].router));
+
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let (before, rest) = page.split_once(HEAD).unwrap();
+    let (_, after) = rest.split_once("\n\n").unwrap();
+    let expected = format!("{before}{table}\n{after}");
+    if std::env::var_os("CASTOR_BLESS").is_some() {
+        std::fs::write(PAGE, &expected).unwrap();
+    } else {
+        assert!(page == expected, "CASTOR_BLESS=1 writes:\n{table}");
+    }
+}
