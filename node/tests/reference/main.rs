@@ -10,6 +10,8 @@
 )]
 
 mod package;
+mod readme;
+mod version;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -186,7 +188,7 @@ fn every_exit_code_is_documented() {
 }
 
 /// Names that look like keys and are files.
-const FILES: [&str; 5] = [".json", ".key", ".log", ".pem", ".toml"];
+const FILES: [&str; 6] = [".css", ".json", ".key", ".log", ".pem", ".toml"];
 
 #[test]
 fn every_key_that_a_page_names_exists() {

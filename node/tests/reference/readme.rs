@@ -1,0 +1,46 @@
+//! The README repeats some figures of the performance page. They must be the same.
+
+use crate::{read, section};
+
+/// The cells of each table row, except those that only separate the head from the body.
+fn parse_rows(text: &str) -> Vec<Vec<&str>> {
+    let rows = text.lines().filter_map(|line| line.strip_prefix("| "));
+    rows.map(|row| row.split('|').map(str::trim).collect())
+        .collect()
+}
+
+/// Numbers such as `2,405`, `43.5` and `6.6.12`.
+fn find_numbers(text: &str) -> Vec<&str> {
+    let words = text.split(|c: char| !c.is_ascii_digit() && !matches!(c, '.' | ','));
+    let numbers = words.map(|word| word.trim_matches(['.', ',']));
+    numbers.filter(|number| !number.is_empty()).collect()
+}
+
+#[test]
+fn the_comparison_is_that_of_the_performance_page() {
+    let (readme, page) = (read("README.md"), read("docs/reference/performance.md"));
+    let ours = section(&readme, "\n## Beside Apereo CAS");
+    let source = section(&page, "\n## Beside Apereo CAS");
+    let measured = parse_rows(source);
+
+    let rows = parse_rows(ours);
+    assert!(rows.len() > 3, "the README has no comparison: {rows:?}");
+    for row in &rows[1..] {
+        let is_measured = measured.iter().any(|one| one.get(..3) == row.get(..3));
+        assert!(is_measured, "performance.md has no row {row:?}");
+    }
+    let known = find_numbers(source);
+    for number in find_numbers(ours) {
+        assert!(known.contains(&number), "performance.md has no {number}");
+    }
+}
+
+#[test]
+fn no_figure_stands_outside_the_comparison() {
+    let readme = read("README.md");
+    let rest = readme.replace(section(&readme, "\n## Beside Apereo CAS"), "");
+    let figure = r"\d ?(%|ms\b|s\b|[KMG]i?B\b|times\b)|\d[\w ]* (a|per) second";
+    let figure = regex::Regex::new(figure).unwrap();
+    let found: Vec<&str> = rest.lines().filter(|line| figure.is_match(line)).collect();
+    assert!(found.is_empty(), "no test checks these figures: {found:#?}");
+}
