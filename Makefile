@@ -8,9 +8,11 @@ DEMO_DIR ?= castor-demo
 FAULTS ?= all
 SEEDS ?= 200
 THIRTY ?= 2
-TURMOIL_SECONDS ?= 60
-# The revision that `castor status` and castor_build_info show.
+TURMOIL_SEEDS ?= 40
+# The revision of programs that leave this checkout. Unlike that of node/build.rs, it marks uncommitted changes.
 REVISION = $(or $(CASTOR_REVISION),$(shell git describe --always --dirty --abbrev=12 2>/dev/null),unknown)
+# The OIDC clients of `.ci/run`: those that run on Debian 12, in three languages.
+CLIENTS_DOSE := authlib mozilla-django-oidc mod_auth_openidc spring-security pac4j
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The features that the tests enable in libraries. Other builds with the same profile use them, too, so that the libraries
 # are not built twice.
@@ -33,49 +35,73 @@ demo: ## three nodes, or NODES=5, behind nginx on loopback, in ./castor-demo; Ct
 	CASTOR_REVISION=$(REVISION) $(CARGO) build --locked --package castor-node $(AS_TESTED)
 	$(TARGET)/debug/castor demo --dir $(DEMO_DIR) $(if $(NODES),--nodes $(NODES))
 
+.PHONY: check
+check: ## before a commit: formatting, lints and the tests of the libraries; under 5 minutes when warm
+	@CARGO="$(CARGO)" .ci/suites check
+
 .PHONY: test
-test: ## everything a change must pass, all of the kinds below, and how long each took
-	@CARGO="$(CARGO)" .ci/test
+test: ## everything that a change must pass; about 30 minutes from an empty build folder
+	@CARGO="$(CARGO)" .ci/suites test
 
 .PHONY: build
 build: ## all that the tests run
-	$(CARGO) test --workspace --locked --no-run --all-targets
+	$(CARGO) test --workspace --locked --no-run
 	$(CARGO) test --workspace --locked --no-run --test system
 
+.PHONY: quick
+quick:
+	@.ci/nextest quick
+
 .PHONY: unit
-unit: ## cargo's tests of all crates: real directories where they are installed, no network beyond loopback
-	@CARGO="$(CARGO)" .ci/unit
+unit: install-tools ## the tests of all crates, with real directories; no network beyond loopback
+	@.ci/nextest unit
+	$(CARGO) test --workspace --locked --doc
 
 .PHONY: system
 system: install-tools ## real processes: three nodes, nginx, clients of ten kinds, Chromium
-	$(CARGO) test --workspace --locked --no-run --test system
-	@CARGO="$(CARGO)" .ci/system
+	@.ci/nextest system
 
 .PHONY: clients
 clients: ## signs in with clients of OpenID Connect that others wrote, while nodes die: all, or CLIENTS="authlib pac4j"
 	@.ci/install-tools clients
-	CASTOR_REVISION=$(REVISION) $(CARGO) build --locked --package castor-node $(AS_TESTED)
+	$(CARGO) build --locked --package castor-node $(AS_TESTED)
 	@target/clients-venv/bin/python node/tests/clients/run.py $(TARGET)/debug/castor $(CLIENTS)
 	$(if $(CLIENTS),,@target/clients-venv/bin/python node/tests/clients/duo.py $(TARGET)/debug/castor)
 	$(if $(CLIENTS),,@target/clients-venv/bin/python -B node/tests/clients/upstream.py $(TARGET)/debug/castor)
-	$(if $(CLIENTS),,CASTOR_REVISION=$(REVISION) $(CARGO) test --locked --package castor-node $(AS_TESTED) --test it -- --ignored oidc:: passkeys::)
-	$(if $(CLIENTS),,CASTOR_REVISION=$(REVISION) $(CARGO) test --locked --package castor-node $(AS_TESTED) --test system -- --ignored passkeys::)
+	$(if $(CLIENTS),,$(CARGO) test --locked --package castor-node $(AS_TESTED) --test it -- --ignored oidc:: passkeys::)
+	$(if $(CLIENTS),,$(CARGO) test --locked --package castor-node $(AS_TESTED) --test system -- --ignored passkeys::)
+
+.PHONY: clients-dose
+clients-dose:
+	@$(MAKE) --no-print-directory clients CLIENTS="$(CLIENTS_DOSE)"
 
 .PHONY: install-tools
 install-tools: ## what the tests need beside Rust: nginx, Chromium, client software of others
 	@.ci/install-tools test
 
 .PHONY: verify
-verify: tidy lints rustdoc ## formatting, layering, licences (skipped without cargo-deny), lints, docs
+verify: tidy lints rustdoc licences ## formatting, layering, lints, docs, licences
+
+.PHONY: format
+format:
+	$(CARGO) fmt --all -- --check
 
 .PHONY: tidy
-tidy:
-	$(CARGO) fmt --all -- --check
-	$(CARGO) test --workspace --locked --test tidy
-	@.ci/deny
+tidy: format
+	$(CARGO) test --workspace --locked --test tidy --test reference
+
+.PHONY: licences
+licences: ## the licences and sources of all dependencies, and banned ones
+	.ci/tool cargo-deny --locked check bans licenses sources
+
+.PHONY: advisories
+advisories: ## known vulnerabilities of dependencies; fetches the RustSec database
+	.ci/tool cargo-deny --locked check advisories
 
 .PHONY: lints
 lints:
+	@.ci/install-tools lints
+	shellcheck --severity=warning $$(grep -l '^#!/usr/bin/env bash' .ci/*)
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 	$(CARGO) clippy --workspace --test system --locked -- -D warnings
 	$(CARGO) clippy $(RACES) --tests -- -D warnings
@@ -113,21 +139,27 @@ faults: ## real processes in network namespaces, as root: FAULTS="isolate split 
 	@$(TARGET)/release/castor-loadtest faults $(FAULTS) --castor $(TARGET)/release/castor --history $(TARGET)/faults
 
 .PHONY: faults-dose
-faults-dose: ## five of them and three starts of all nodes at once, 2 minutes; FAULTS_DOSE=skip where there is no root
+faults-dose: ## five of them and three starts of all nodes at once, 2 minutes, as root
 	@CARGO="$(CARGO)" .ci/faults-dose
 
 .PHONY: ansible
 ansible: ## the Ansible plays on bare hosts while people sign in, as root; ANSIBLE=short leaves out half of them
 	@.ci/install-tools ansible
 	cd ansible && ansible-lint -q
-	CASTOR_REVISION=$(REVISION) $(CARGO) build --locked --package castor-node --package castor-loadtest $(AS_TESTED)
+	$(CARGO) build --locked --package castor-node --package castor-loadtest $(AS_TESTED)
 	@node/tests/system/ansible.sh $(TARGET)/debug/castor $(TARGET)/debug/castor-loadtest "$$(mktemp -d)"
 
 .PHONY: upgrade
 upgrade: ## from each earlier release to this one under load, back, and forward again, with 3 nodes and 2; SEED=n for the same order
-	@.ci/install-tools faults
-	$(CARGO) test --workspace --locked --no-run
 	@CARGO="$(CARGO)" SEED="$(SEED)" .ci/upgrade
+
+.PHONY: last-release
+last-release: build
+	@CARGO="$(CARGO)" .ci/build-releases newest
+
+.PHONY: upgrade-dose
+upgrade-dose:
+	@CARGO="$(CARGO)" UPGRADE_TIME=1m .ci/upgrade newest
 
 .PHONY: refill
 refill: ## nodes of a demo with 1,000,000 sessions are killed under load, and must be full and ready again in 5 s
@@ -140,9 +172,9 @@ races: ## what threads share, under 6,000 schedules a check; kills every mutant
 	$(CARGO) test $(RACES) -- races::
 
 .PHONY: turmoil
-turmoil: ## whole nodes in a simulated network, asked over HTTP: TURMOIL_SECONDS=60 of seeds, or SEED=n to replay one
+turmoil: ## whole nodes in a simulated network, asked over HTTP: TURMOIL_SEEDS=40, or SEED=n to replay one
 	$(CARGO) build --locked --package castor-turmoil $(AS_TESTED)
-	$(TARGET)/debug/castor-turmoil $(if $(SEED),--seed $(SEED) --trace,--seconds $(TURMOIL_SECONDS))
+	$(TARGET)/debug/castor-turmoil $(if $(SEED),--seed $(SEED) --trace,--seeds $(TURMOIL_SEEDS))
 
 .PHONY: fuzz
 fuzz: ## libFuzzer on every decoder: FUZZ_SECONDS=20 each, FUZZ_ONLY="form frame"; exits 1 on a finding

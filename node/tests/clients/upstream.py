@@ -13,7 +13,7 @@ from pathlib import Path
 
 import requests
 from cluster import Cluster
-from providers.apereo import LIBRARIES, Apereo
+from providers.apereo import Apereo
 from providers.castor import Castor, Check
 from providers.federation import Federation
 from providers.kerberos import Kerberos
@@ -74,9 +74,6 @@ def main() -> int:
     if len(sys.argv) < 2 or set(chosen) - set(NAMES):
         print(f"usage: upstream.py CASTOR [{'|'.join(NAMES)}...]", file=sys.stderr)
         return 2
-    if not sys.argv[2:] and not LIBRARIES.exists():
-        print("apereo: left out. It needs JDK 17: name one with JAVA_HOME, and run .ci/install-tools apereo")
-        chosen.remove("apereo")
     shutil.rmtree(FOLDER, ignore_errors=True)
     FOLDER.mkdir(parents=True)
     for end in (signal.SIGINT, signal.SIGTERM):

@@ -6,14 +6,9 @@
 # ends with the script, because all processes are in its process namespace.
 
 if [ -z "${GROUPS_OF_HOSTS+set}" ]; then
-  lack=()
-  [ "$(id -u)" = 0 ] || lack+=(root)
-  unshare --net --mount true 2>/dev/null || lack+=("leave to make namespaces")
-  if [ ${#lack[@]} -gt 0 ] || [ "${FAULTS_DOSE:-}" = skip ]; then
-    echo "SKIPPED: no cluster was made from bare hosts, for lack of ${lack[*]:-a wish}"
-    # As for the faults on a real network: it must be said that this may be left out.
-    [ -n "${FAULTS_DOSE:-}" ] || { echo "run this as root, or leave it out: FAULTS_DOSE=skip"; exit 1; }
-    exit 0
+  if [ "$(id -u)" != 0 ] || ! unshare --net --mount true 2>/dev/null; then
+    echo "hosts need root and the permission to create namespaces" >&2
+    exit 1
   fi
   groups=$(awk '$3 == "cgroup2" { print $2; exit }' /proc/mounts)
   [ -z "$groups" ] || groups=$groups/castor-hosts-$$
@@ -164,7 +159,7 @@ done
 if [ "$service" = systemd ]; then
   rm bin/systemctl
   for address in "${hosts[@]}"; do
-    within 20 "systemd on $address" is_up "$address"
+    within 60 "systemd on $address" is_up "$address"
   done
   echo "services: run by systemd, as their units say"
 else
@@ -172,5 +167,5 @@ else
     install bin/systemctl "$name/root/usr/bin/systemctl"
     mkdir -p "$name/root/run/systemd/system"
   done
-  echo "services: run by a stand-in for systemd, with user and read-only file system alone"
+  echo "SKIPPED: systemd, which may not start in the hosts; a stand-in runs the units, with user and read-only file system only"
 fi

@@ -218,10 +218,6 @@ impl Drop for Journal {
 
 #[test]
 fn journald_reads_every_event() {
-    if std::env::var("FAULTS_DOSE").as_deref() == Ok("skip") {
-        println!("left out, because it takes root: journald");
-        return;
-    }
     let journal = Journal(format!("castor-test-{}", std::process::id()));
     let logs = tempfile::tempdir().expect("a folder");
     let socket = journal.folder().join("dev-log");

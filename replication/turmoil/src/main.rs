@@ -6,7 +6,7 @@
 //! and restart), loss and duplication; then everything must heal. Each run is a process of its own, so that
 //! no earlier run can influence it.
 //!
-//! `castor-turmoil --seconds 60` runs seeds for a minute on both processors, every fifth seed twice: the
+//! `castor-turmoil --seeds 20` runs the first twenty seeds on two processors, every fifth seed twice: the
 //! same seed must give the same trace, to the byte of every datagram. `castor-turmoil --seed 7 --trace`
 //! replays one. Exits 1 on a violation.
 
@@ -25,7 +25,6 @@ mod work;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 
 use node::Fault;
 
@@ -39,11 +38,11 @@ fn main() -> ExitCode {
         arguments.get(at + 1)?.parse::<u64>().ok()
     };
     let trace = arguments.iter().any(|word| word == "--trace");
-    let result = match (number("--seed"), number("--seconds")) {
+    let result = match (number("--seed"), number("--seeds")) {
         (Some(seed), _) => one(seed, trace),
-        (None, Some(seconds)) => many(seconds, number("--from").unwrap_or(1)),
+        (None, Some(seeds)) => many(seeds, number("--from").unwrap_or(1)),
         (None, None) => {
-            Err("usage: castor-turmoil --seconds N [--from SEED] | --seed N [--trace]".into())
+            Err("usage: castor-turmoil --seeds N [--from SEED] | --seed N [--trace]".into())
         }
     };
     match result {
@@ -91,19 +90,15 @@ struct Totals {
     violations: u64,
 }
 
-/// Runs seeds until the time is up, two at a time.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "outside the simulation: how long to go on"
-)]
-fn many(seconds: u64, from: u64) -> Result<bool, Fault> {
-    let until = Instant::now() + Duration::from_secs(seconds);
-    let (next, totals) = (AtomicU64::new(from), Mutex::new(Totals::default()));
+/// Runs consecutive seeds, two at a time. Their number is fixed, so a slow machine tests the same as a fast one.
+fn many(seeds: u64, from: u64) -> Result<bool, Fault> {
+    let (next, totals) = (AtomicU64::new(0), Mutex::new(Totals::default()));
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
-                while Instant::now() < until {
-                    let seed = next.fetch_add(1, Relaxed);
+                let indexes = std::iter::repeat_with(|| next.fetch_add(1, Relaxed));
+                for index in indexes.take_while(|index| *index < seeds) {
+                    let seed = from.wrapping_add(index);
                     if let Err(error) = judged(seed, &totals) {
                         println!("seed {seed}: {error}");
                         totals.lock().expect("not poisoned").violations += 1;

@@ -1,8 +1,7 @@
 //! Runs the commands of first-cluster.md and cluster.md in docs/operating, exactly as printed, on bare hosts.
 //!
-//! This needs root. Without it the test fails, or reports what it left out if `FAULTS_DOSE` allows that.
+//! This needs root. Without it `make system` skips the test, and says so.
 
-use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -20,12 +19,8 @@ fn the_pages_make_a_cluster_from_bare_hosts_and_change_it() {
     let said = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}\n{errors}");
-    // Prints directly, because the harness hides the output of successful tests, and replaced or omitted steps are part
-    // of the result.
-    for line in said
-        .lines()
-        .filter(|l| l.starts_with("services: ") || l.starts_with("SKIPPED"))
-    {
-        let _ = writeln!(std::io::stderr(), "{line}");
+    // `.ci/summary` lists these lines.
+    for line in said.lines().filter(|line| line.starts_with("SKIPPED")) {
+        println!("{line}");
     }
 }

@@ -5,10 +5,6 @@ set -euo pipefail
 
 castor=$1 work=$2
 if [ -z "${IN_NAMESPACES-}" ]; then
-  if ! unshare --net --mount true 2>/dev/null; then
-    echo "SKIPPED: this user may not make namespaces"
-    exit 0
-  fi
   export IN_NAMESPACES=1
   exec unshare --net --mount --pid --fork --kill-child --mount-proc "$0" "$@"
 fi
