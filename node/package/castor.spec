@@ -2,13 +2,13 @@
 Name: castor
 Version: %{version}
 Release: 1
-Summary: CAS single sign-on server that is its own cluster
+Summary: SSO server (CAS, SAML 2, OIDC) that is its own cluster
 License: MIT OR Apache-2.0
 Requires: systemd
 Requires(pre): shadow-utils
 
 %description
-Castor is a CAS single sign-on server whose nodes replicate all tickets among themselves. It needs no database.
+Castor is an SSO server whose nodes replicate all tickets among themselves. It needs no database.
 
 %install
 cp -a %{root}/. %{buildroot}/

@@ -1,4 +1,4 @@
-//! The Castor CAS server.
+//! The Castor SSO server.
 //!
 //! - [`app`]: connects all other modules
 //! - [`serve`]: `castor serve`, from the configuration to the last signal

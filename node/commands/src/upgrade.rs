@@ -14,8 +14,8 @@ pub(super) struct UpgradeArgs {
 
 #[derive(Debug, Subcommand)]
 enum UpgradeCommand {
-    /// Says that no node will go back to the release before: from then on nodes may write what that one cannot read, and refuse
-    /// to link with it.
+    /// Rules out a rollback: from then on nodes may write what the previous release cannot read, and refuse it if its wire
+    /// version is older.
     #[command(after_help = "Example:\n  castor status && castor upgrade finish\n\n\
         Once for the whole cluster, when all nodes run the new release. Until then every node can go back. A new cluster needs \
         no such word. Exit codes: 0 it is finished, 1 some node is not there yet, 2 wrong usage.")]

@@ -19,9 +19,9 @@ section! {
         /// From when on `factors.demanded_of` counts. Until then these people are told at sign-in, and can
         /// set up a factor or go on without. If unset, it counts at once.
         demanded_from: Option<Moment> = "", Shared;
-        /// Names of the nodes that decide, by majority, whether a code was used before: three are best, five
-        /// are the most. The list must be the same on all nodes. Without it no code is accepted, and nobody's
-        /// factors can change. A node without `cluster.advertise` has no others, and needs no list.
+        /// The quorum for MFA: the nodes that decide by majority whether a code, a passkey challenge or a
+        /// `private_key_jwt` was used before. Three are best, five are the most. The list must be the same on all
+        /// nodes. Without it none of these is accepted, and no user's factors can change. A node without `cluster.advertise` has no others, and needs no list.
         voters: Vec<NodeName> = "", Reload;
         /// Networks in which `factors.demanded_of` does not count. Behind a proxy, `http.trusted_proxies`
         /// must name it.

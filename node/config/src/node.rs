@@ -20,8 +20,8 @@ section! {
         /// Threads that serve requests. If unset, one for each processor.
         threads: Option<usize> = "" in "1"..="256", Restart;
         /// Folder in which the node keeps what it must not forget over a restart: the keys that the
-        /// cluster has changed to, the banned nodes, and the service definitions and settings that the
-        /// cluster keeps itself. Each node of a host needs its own.
+        /// cluster has changed to, the banned nodes, and the service definitions, settings, signing keys
+        /// and second factors that the cluster keeps itself. Each node of a host needs its own.
         state_folder: PathBuf = "/var/lib/castor", Restart;
         /// Folder of `castor demo`, which sets this key on its nodes. Only such nodes accept
         /// synthetic sessions (`--fill`).

@@ -8,7 +8,7 @@ use super::types::{Cidr, HostPort, Period};
 use super::value::{ListItem, Mismatch, Value, from_string};
 
 section! {
-    /// Requests from Castor to applications: logout requests and proxy-granting tickets.
+    /// HTTP requests that Castor sends: to services, SAML metadata servers, external IdPs and Duo.
     pub struct Outbound("outbound") {
         /// PEM file with certificate authorities to trust for applications, in addition to those of
         /// the system.

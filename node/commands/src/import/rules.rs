@@ -517,7 +517,7 @@ const RULES: &[(&str, What)] = &[
     (
         "cas.consent.*",
         What::Missing(
-            "people are not asked before an application gets their attributes; saml.attribute_notice tells them what a SAML application gets",
+            "only OIDC services ask for consent (oidc.ask_consent); SAML services can show a notice (saml.attribute_notice), and CAS services do neither",
         ),
     ),
     (

@@ -38,8 +38,7 @@ pub(super) async fn show(State(actuator): State<Actuator>, Path(id): Path<String
 
 /// Answers each request that would change a definition.
 pub(super) async fn refused() -> Response {
-    let says =
-        "definitions are files: change them in services.folder on every node; no restart is needed";
+    let says = "this endpoint is read-only: use `castor services put`, the console, or the files in services.folder";
     let mut response = refusal(StatusCode::METHOD_NOT_ALLOWED, says);
     let allowed = HeaderValue::from_static("GET,HEAD");
     response.headers_mut().insert(header::ALLOW, allowed);
