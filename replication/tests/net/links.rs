@@ -189,7 +189,8 @@ fn a_farewell_is_noticed_at_once() {
     let network = leaving.network.clone();
     let runtime = leaving.runtime.as_ref().unwrap();
     runtime.block_on(network.shutdown());
-    // Different tasks report the two events, so they come in either order.
+    // Different tasks report the two events, so they come in either order. The engine ignores deltas that follow
+    // `LinkDown`, as it does at any break of a link: a write that must last has waited for its acknowledgement.
     let (mut is_delivered, mut is_down) = (false, false);
     let what = "the queued message and the farewell";
     nodes[0].expect(what, Duration::from_secs(1), |event| {

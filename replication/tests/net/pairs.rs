@@ -253,13 +253,13 @@ fn renew(newest: WireVersion, connections: usize, renewed: &[usize]) {
     let members = nodes.each_ref().map(|node| node.me.clone());
     let mut sent = 0;
     let mut received = [Vec::new(), Vec::new()];
-    for _round in 0..3 {
+    for round in 1..=3 {
         for node in renewed {
             let identity = world.identity(members[*node].node.as_str());
             nodes[*node].network.set_identity(&identity).unwrap();
         }
         let end = Instant::now() + Duration::from_millis(500);
-        while Instant::now() < end {
+        while sent < round * 20 || Instant::now() < end {
             for (from, to) in [(0, 1), (1, 0)] {
                 nodes[from]
                     .network
