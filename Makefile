@@ -43,6 +43,10 @@ check: ## before a commit: formatting, lints and the tests of the libraries; und
 test: ## everything that a change must pass; about 30 minutes from an empty build folder
 	@CARGO="$(CARGO)" .ci/suites test
 
+.PHONY: release-checks
+release-checks: test
+	@CARGO="$(CARGO)" .ci/suites release
+
 .PHONY: build
 build: ## all that the tests run
 	$(CARGO) test --workspace --locked --no-run

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Makes hosts on this machine, for scripts that source it: each is a set of namespaces with a copy of this system, in which
-# systemd runs the services. Where systemd cannot start in one, a stand-in runs what their units say, and the output says so.
+# systemd runs the services. Without a writable cgroup v2, a stand-in runs what their units say, and the output says so.
 # Before, the script sets `work`, an empty folder, and `hosts`, which has the address of each host in 10.0.0.0/24 under its name.
 # Then it is in $work, which only it can see, on a machine with the address 10.0.0.20, and `ssh` leads to the hosts. Everything
 # ends with the script, because all processes are in its process namespace.
@@ -15,8 +15,6 @@ if [ -z "${GROUPS_OF_HOSTS+set}" ]; then
   status=0
   GROUPS_OF_HOSTS=$groups unshare --net --mount --pid --fork --kill-child --mount-proc "$0" "$@" || status=$?
   [ ! -d "${groups:-/none}" ] || find "$groups" -depth -type d -exec rmdir {} \;
-  # Hosts with systemd did not come up.
-  [ "$status" != 75 ] || HOSTS_WITHOUT_SYSTEMD=1 exec "$0" "$@"
   exit "$status"
 fi
 
@@ -147,10 +145,9 @@ chmod +x bin/*
 export HOSTS=$work PATH=$work/bin:$PATH:/usr/sbin:/sbin
 
 service=systemd
-if [ -n "${HOSTS_WITHOUT_SYSTEMD-}" ] || [ ! -x /lib/systemd/systemd ] || [ -z "$groups" ] || ! mkdir "$groups"; then
+if [ -z "$groups" ] || ! mkdir "$groups"; then
   service=none
 fi
-trap '[ "$service" != systemd ] || exit 75' EXIT
 is_up() { on "$1" 'systemctl is-system-running' | grep -q -E 'running|degraded'; }
 for name in "${!hosts[@]}"; do
   system_of "$name"
@@ -167,5 +164,5 @@ else
     install bin/systemctl "$name/root/usr/bin/systemctl"
     mkdir -p "$name/root/run/systemd/system"
   done
-  echo "SKIPPED: systemd, which may not start in the hosts; a stand-in runs the units, with user and read-only file system only"
+  echo "SKIPPED: systemd in the hosts, for lack of a writable cgroup v2; a stand-in runs the units"
 fi
