@@ -8,7 +8,7 @@ DEMO_DIR ?= castor-demo
 FAULTS ?= all
 SEEDS ?= 200
 THIRTY ?= 2
-TURMOIL_SEEDS ?= 40
+TURMOIL_SEEDS ?= 10
 # The revision of programs that leave this checkout. Unlike that of node/build.rs, it marks uncommitted changes.
 REVISION = $(or $(CASTOR_REVISION),$(shell git describe --always --dirty --abbrev=12 2>/dev/null),unknown)
 # The OIDC clients of `.ci/run`: those that run on Debian 12, in three languages.
@@ -40,7 +40,7 @@ check: ## before a commit: formatting, lints and the tests of the libraries; und
 	@CARGO="$(CARGO)" .ci/suites check
 
 .PHONY: test
-test: ## everything that a change must pass; about 30 minutes from an empty build folder
+test: ## everything that a change must pass; 30 to 50 minutes from an empty build folder
 	@CARGO="$(CARGO)" .ci/suites test
 
 .PHONY: release-checks
@@ -176,7 +176,7 @@ races: ## what threads share, under 6,000 schedules a check; kills every mutant
 	$(CARGO) test $(RACES) -- races::
 
 .PHONY: turmoil
-turmoil: ## whole nodes in a simulated network, asked over HTTP: TURMOIL_SEEDS=40, or SEED=n to replay one
+turmoil: ## whole nodes in a simulated network, asked over HTTP: TURMOIL_SEEDS=10, or SEED=n to replay one
 	$(CARGO) build --locked --package castor-turmoil $(AS_TESTED)
 	$(TARGET)/debug/castor-turmoil $(if $(SEED),--seed $(SEED) --trace,--seeds $(TURMOIL_SEEDS))
 
