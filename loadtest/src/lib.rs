@@ -4,7 +4,8 @@
 //! [`person`] (who asks), [`judge`] (right or which mistake), [`mod@bench`] (measurements on a healthy
 //! cluster), [`faults`] (the same while processes die), [`history`] (what was asked and answered),
 //! [`check`] (whether a history keeps the promises), [`site`] (hosts, switch, nodes and nginx of its
-//! own), [`nemesis`] (what is done to a site), [`run`] (the record of a run), [`report`] (what
+//! own), [`nemesis`] (what is done to a site), `logins` (OIDC, SAML and MFA), [`impact`] (what users notice of a fault),
+//! [`run`] (the record of a run), [`report`] (what
 //! it looks like), [`swarm`] (a population of users), [`trials`] (published load tests with it),
 //! [`beside`] (two servers before a switch), [`whose`] (who may be loaded), [`cli`] (arguments).
 //!
@@ -24,10 +25,12 @@ pub mod faults;
 pub mod histogram;
 pub mod history;
 pub mod http;
+pub mod impact;
 pub mod issued;
 pub mod judge;
 pub mod lab;
 mod lock;
+mod logins;
 mod metrics;
 pub mod nemesis;
 pub mod person;
@@ -42,5 +45,6 @@ pub mod server;
 pub mod site;
 pub mod stop;
 pub mod swarm;
+mod totp;
 pub mod trials;
 pub mod whose;

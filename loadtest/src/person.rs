@@ -7,12 +7,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use http::{HeaderName, HeaderValue, Uri, header};
+use http::{HeaderName, HeaderValue, Method, Uri, header};
 
 use crate::cas::{self, TicketAnswer, form, validation, validation::Validation};
 use crate::history::{History, Op, Out, Pending};
 use crate::http::cookies::Jar;
 use crate::http::{Answer, CallError, HttpRequest, Lease};
+use crate::impact::{Exchange, Reply};
 use crate::lab::Lab;
 
 /// The answer to an attempt to sign in.
@@ -116,6 +117,7 @@ pub enum SignOut {
 pub struct Person {
     lab: Lab,
     jar: Jar,
+    last_exchange: Exchange,
     /// Name of the session in the history.
     pub session: String,
 }
@@ -126,6 +128,7 @@ impl Person {
         Self {
             lab: lab.clone(),
             jar: Jar::default(),
+            last_exchange: Exchange::begin(false),
             session: String::new(),
         }
     }
@@ -206,13 +209,23 @@ impl Person {
 
     fn read_sign_in(&self, answer: &Answer) -> SignIn {
         match answer.status.as_u16() {
-            200 | 301..=303 if self.jar.has("TGC") => SignIn::Done,
+            200 | 301..=303 if self.has_session_cookie() => SignIn::Done,
             401 => SignIn::WrongPassword,
             200 if form::find(&answer.text()).is_some() => SignIn::WrongPassword,
             status @ (423 | 429) => throttled(status, answer),
             status @ 500..=599 => SignIn::Unavailable(status),
             status => SignIn::Odd(format!("status {status} without an SSO cookie")),
         }
+    }
+
+    /// Whether the browser has the SSO cookie.
+    pub fn has_session_cookie(&self) -> bool {
+        self.jar.has("TGC")
+    }
+
+    /// The last request of this browser, and its reply.
+    pub fn last_exchange(&self) -> Exchange {
+        self.last_exchange
     }
 
     /// The `Cookie` header that this browser sends to `path` over HTTPS or loopback.
@@ -268,7 +281,9 @@ impl Person {
         if let Some(cookies) = self.jar.header(url.path(), trusted) {
             call.headers.insert(header::COOKIE, cookies);
         }
+        self.last_exchange = Exchange::begin(call.method == Method::POST);
         let answer = self.lab.client.call(call).await?;
+        self.last_exchange.reply = Reply::of(&answer);
         self.jar.store(&answer.headers, url.path());
         Ok(answer)
     }

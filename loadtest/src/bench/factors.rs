@@ -9,9 +9,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use aws_lc_rs::hmac;
 use clap::{Args, value_parser};
-use serde_json::json;
 use tokio::process::Command;
 
 use super::demo::Demo;
@@ -27,19 +25,11 @@ use crate::person::Person;
 use crate::progress::Progress;
 use crate::run::{Kind, Run};
 use crate::stop::Stop;
+use crate::totp::{self, PASSWORD, apps_file, users_file};
 
 const NODES: usize = 3;
 /// How many times as long a sign-in with a code may take.
 const LONGER: f64 = 1.667;
-const PASSWORD: &str = "Mellon";
-/// Its Argon2id hash, with 8 KiB of memory and one pass.
-const HASH: &str =
-    "$argon2id$v=19$m=8,t=1,p=1$xYK/+vBgIG7f/+/olEv7Lw$fOBckHHb9RERGgdpb40kW5rLBVF/t/iCrvwezjIsT1U";
-/// The secret of every app, and the same in Base32.
-const SECRET: [u8; 20] = [0; 20];
-const SECRET_TEXT: &str = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
-/// Seconds for which an app shows a code.
-const STEP: u64 = 30;
 
 /// What to do.
 #[derive(Debug, Args)]
@@ -85,7 +75,7 @@ pub async fn run(
         "--users".as_ref(),
         users.as_os_str(),
         "--set".as_ref(),
-        "factors.demanded_of=kind=code".as_ref(),
+        totp::DEMAND.as_ref(),
     ];
     let demo = Demo::start(&castor, folder.path().join("cluster"), NODES, &additional).await?;
     let began = clock::monotonic();
@@ -101,26 +91,6 @@ pub async fn run(
     demo.stop().await;
     describe(&mut run, &measured?);
     Ok(run)
-}
-
-/// Half of the people sign in with a code.
-fn users_file(count: u64) -> String {
-    let user = |kind: &str, number| {
-        format!(
-            "[[user]]\nname = \"{kind}{number}\"\npassword = \"{HASH}\"\nattributes = {{ kind = [\"{kind}\"] }}\n"
-        )
-    };
-    (0..count)
-        .map(|number| user("password", number) + &user("code", number))
-        .collect()
-}
-
-/// The apps of that half, as Apereo CAS exports them.
-fn apps_file(count: u64) -> String {
-    let apps = (0..count).map(|number| {
-        json!({ "username": format!("code{number}"), "name": "app", "secretKey": SECRET_TEXT })
-    });
-    json!(apps.collect::<Vec<_>>()).to_string()
 }
 
 async fn import(castor: &Path, apps: &Path, lab: &Lab) -> anyhow::Result<()> {
@@ -150,26 +120,13 @@ async fn measure(lab: &Lab, count: u64) -> Kinds {
         let lab = of("code");
         let began = clock::monotonic();
         let answer = Person::new(&lab)
-            .sign_in_with_code(&lab.cluster.front, &service, || {
-                code(&SECRET, clock::epoch_seconds())
-            })
+            .sign_in_with_code(&lab.cluster.front, &service, totp::current_code)
             .await;
         kinds.code.arrive(&lab, &service, began, answer).await;
         progress.tick();
     }
     progress.finish();
     kinds
-}
-
-/// The code that an app shows at this moment (RFC 6238).
-fn code(secret: &[u8], seconds: u64) -> String {
-    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret);
-    let tag = hmac::sign(&key, &(seconds / STEP).to_be_bytes());
-    let tag = tag.as_ref();
-    let offset = usize::from(tag.last().map_or(0, |last| last & 0xf));
-    let four = tag.iter().skip(offset).take(4);
-    let number = four.fold(0, |number: u32, byte| number << 8 | u32::from(*byte));
-    format!("{:06}", (number & 0x7fff_ffff) % 1_000_000)
 }
 
 fn describe(run: &mut Run, kinds: &Kinds) {
@@ -186,22 +143,4 @@ fn describe(run: &mut Run, kinds: &Kinds) {
     want(run, name, code / password, Goal::AtMost(LONGER));
     run.latency("sign-in, password alone", &kinds.password.sign_in);
     run.latency("sign-in, password and code", &kinds.code.sign_in);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// RFC 6238, appendix B, without the first two of eight digits.
-    #[test]
-    fn codes_are_those_of_an_app() {
-        let secret = b"12345678901234567890";
-        for (seconds, shown) in [
-            (59, "287082"),
-            (1_111_111_109, "081804"),
-            (20_000_000_000, "353130"),
-        ] {
-            assert_eq!(code(secret, seconds), shown);
-        }
-    }
 }

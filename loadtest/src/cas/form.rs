@@ -44,8 +44,16 @@ pub fn find_code(page: &str) -> Option<CodeForm> {
     first(page, Draft::finish_code)
 }
 
+/// The value of the first hidden input called `name` in a form of `page`.
+pub fn find_hidden(page: &str, name: &str) -> Option<String> {
+    first(page, |draft| {
+        let field = draft.hidden.into_iter().find(|(field, _)| field == name);
+        field.map(|(_, value)| value)
+    })
+}
+
 /// The first form of `page` that `read` accepts.
-fn first<T>(page: &str, read: fn(Draft) -> Option<T>) -> Option<T> {
+fn first<T>(page: &str, read: impl Fn(Draft) -> Option<T>) -> Option<T> {
     let mut current: Option<Draft> = None;
     for Ok(token) in Tokenizer::new(page) {
         match token {
@@ -59,7 +67,7 @@ fn first<T>(page: &str, read: fn(Draft) -> Option<T>) -> Option<T> {
                 current.iter_mut().for_each(|draft| draft.input(&tag));
             }
             Token::EndTag(tag) if tag.name == b"form" => {
-                if let Some(form) = current.take().and_then(read) {
+                if let Some(form) = current.take().and_then(&read) {
                     return Some(form);
                 }
             }

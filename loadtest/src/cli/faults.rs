@@ -47,7 +47,7 @@ pub(super) struct FaultsArgs {
 fn after() -> String {
     let all = Nemesis::value_variants().iter().map(|nemesis| {
         let (name, does) = nemesis.name_and_help();
-        format!("  {name:16} {does}\n")
+        format!("  {name:17} {does}\n")
     });
     format!(
         "Faults for a cluster of its own, in network namespaces (as root):\n{}\nExamples:\n  castor-loadtest faults \

@@ -12,10 +12,11 @@ use tokio::task::JoinSet;
 
 use super::Plan;
 use super::course::Course;
-use crate::cas;
+use crate::cas::{self, TicketAnswer};
 use crate::clock;
 use crate::histogram::Latencies;
 use crate::history::Phase;
+use crate::impact::{Effect, Event, Exchange, Protocol, Reply, Step};
 use crate::issued::Issued;
 use crate::judge::{self, Mistake, Tally};
 use crate::lab::Lab;
@@ -68,6 +69,9 @@ pub struct Window {
     /// Times at which failed sign-ins began.
     #[serde(skip)]
     pub failed_sign_ins: Vec<Instant>,
+    /// What users noticed, and when.
+    #[serde(skip)]
+    pub events: Vec<Event>,
 }
 
 impl Window {
@@ -78,6 +82,7 @@ impl Window {
         self.sign_ins += other.sign_ins;
         self.pair_time.merge(&other.pair_time);
         self.failed_sign_ins.extend(other.failed_sign_ins);
+        self.events.extend(other.events);
     }
 }
 
@@ -182,6 +187,14 @@ impl Shared {
         let front = &self.lab.cluster.front;
         let service = self.lab.service(turn.index);
         let answer = person.ticket(front, &service).await;
+        if !person.has_session_cookie() {
+            self.record(person.last_exchange(), Effect::LostCookie);
+        }
+        match answer {
+            TicketAnswer::Ticket(_) => {}
+            TicketAnswer::Form => self.record(person.last_exchange(), Effect::LoginAgain),
+            _ => self.record(person.last_exchange(), Effect::Failed(Step::Authorization)),
+        }
         let Some(ticket) = judge::ticket(&mut lock(&self.seen).tally, answer) else {
             return false;
         };
@@ -190,14 +203,27 @@ impl Shared {
                 .tally
                 .mistake(Mistake::IssuedTwice, || cas::mask(&ticket));
         }
+        let mut exchange = Exchange::begin(false);
         let answer = validate(&self.lab, front, &service, &ticket).await;
+        exchange.reply = Reply::of_validation(&answer);
         let took = clock::since(turn.due);
         let mut seen = lock(&self.seen);
         seen.pair_time.record(took);
         let user = self.lab.cluster.principal();
         let right = judge::validation(&mut seen.tally, &answer, &ticket, user);
         seen.pairs += u64::from(right);
+        let effect = match right {
+            true => Effect::Served,
+            false => Effect::Failed(Step::Validation),
+        };
+        seen.events
+            .push(Event::new(Protocol::Cas, exchange, effect));
         right
+    }
+
+    fn record(&self, exchange: Exchange, effect: Effect) {
+        let event = Event::new(Protocol::Cas, exchange, effect);
+        lock(&self.seen).events.push(event);
     }
 
     async fn sign_in(&self) {
@@ -214,6 +240,13 @@ impl Shared {
             }
         } else {
             seen.failed_sign_ins.push(began);
+            let exchange = person.last_exchange();
+            let step = match exchange.is_post {
+                true => Step::Password,
+                false => Step::Authorization,
+            };
+            let event = Event::new(Protocol::Cas, exchange, Effect::Failed(step));
+            seen.events.push(event);
         }
     }
 }

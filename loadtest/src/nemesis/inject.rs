@@ -22,6 +22,8 @@ use crate::site::switch::Link;
 /// Longest time for a node to drain and stop.
 const DRAIN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(5);
+/// Time for which the nodes serve with full pipes before one is killed.
+const UNREAD_BEFORE_KILL: Duration = Duration::from_secs(3);
 const FLAP: Duration = Duration::from_secs(1);
 /// Enough memory to start, but too little to serve.
 const MEMORY_BYTES: u64 = 24 << 20;
@@ -64,6 +66,8 @@ pub(super) fn prepare(plan: &Plan, nemesis: Nemesis, site: &mut Site<'_>) -> any
             }
             Ok(())
         }
+        Nemesis::SlowDns => site.use_slow_dns(),
+        Nemesis::UnreadLog => (0..plan.nodes).try_for_each(|index| site.log_into_pipe(index)),
         Nemesis::ClockAhead | Nemesis::ClockBehind => {
             if !std::path::Path::new(FAKETIME).exists() {
                 bail!("{FAKETIME} is missing: install it (Debian: apt-get install faketime)");
@@ -105,6 +109,12 @@ impl Injection<'_, '_> {
             Nemesis::Isolate => self.isolate().await,
             Nemesis::OneWay => self.one_way().await,
             Nemesis::Split => self.split().await,
+            Nemesis::CutPair => self.cut_pair().await,
+            Nemesis::RestartCut => self.restart_behind_cut().await,
+            Nemesis::NewNodeFirewall => self.start_behind_firewall().await,
+            Nemesis::PowerOff => self.power_off(&[VICTIM], &Site::ports(&[VICTIM])).await,
+            Nemesis::SlowDns => self.restart_with_slow_dns().await,
+            Nemesis::UnreadLog => self.stop_reading_logs().await,
             Nemesis::SlowLossy => self.slow_lossy().await,
             Nemesis::Flap => self.flap().await,
             Nemesis::StartTogether => self.start_together().await,
@@ -236,6 +246,90 @@ impl Injection<'_, '_> {
         self.cut(&minority, false, true);
         self.wait().await;
         self.cut(&minority, false, false);
+        Ok(())
+    }
+
+    async fn cut_pair(&mut self) -> anyhow::Result<()> {
+        self.watch.expect(&[self.all()]);
+        let one = Site::ports(&[VICTIM]);
+        let other = Site::ports(&[second_victim(self.plan.nodes)]);
+        self.cut_between(&one, &other, true);
+        self.wait().await;
+        self.cut_between(&one, &other, false);
+        Ok(())
+    }
+
+    /// The node dies before the cut. Otherwise it could take sessions with it that no other node has.
+    async fn restart_behind_cut(&mut self) -> anyhow::Result<()> {
+        self.watch.expect(&[self.all_but(&[VICTIM])]);
+        self.end(&[VICTIM], Signal::KILL).await?;
+        self.cut(&[VICTIM], false, true);
+        self.site.start(VICTIM)?;
+        self.wait().await;
+        self.cut(&[VICTIM], false, false);
+        self.site.until_ready(VICTIM, READY_WITHIN).await?;
+        Ok(())
+    }
+
+    /// The new node joins when the firewall opens, and then leaves, so that the same checks apply as after other faults.
+    async fn start_behind_firewall(&mut self) -> anyhow::Result<()> {
+        let new = self.plan.nodes;
+        self.watch.expect(&[self.all()]);
+        self.cut(&[new], false, true);
+        self.site.start(new)?;
+        self.wait().await;
+        self.cut(&[new], false, false);
+        let members: Vec<usize> = (0..=new).collect();
+        let joined = super::run::until_converged(self.site, &members).await;
+        self.end(&[new], Signal::TERM).await?;
+        joined
+    }
+
+    /// The hosts at `ports` are silent at once, and their `nodes` are gone. Later the nodes start again.
+    pub(super) async fn power_off(
+        &mut self,
+        nodes: &[usize],
+        ports: &[usize],
+    ) -> anyhow::Result<()> {
+        self.watch.expect(&[self.all_but(nodes)]);
+        let others: Vec<usize> = (0..=Site::port(self.plan.nodes))
+            .filter(|port| !ports.contains(port))
+            .collect();
+        self.cut_between(ports, &others, true);
+        self.end(nodes, Signal::KILL).await?;
+        self.wait().await;
+        self.cut_between(ports, &others, false);
+        self.start_and_wait(nodes).await
+    }
+
+    /// DNS has been slow since the first start, when no node knew the address of a peer.
+    async fn restart_with_slow_dns(&mut self) -> anyhow::Result<()> {
+        if !self.site.has_waited_for_dns() {
+            bail!("no node asked the silent name server: nothing was tested");
+        }
+        self.watch.expect(&[self.all_but(&[VICTIM])]);
+        self.end(&[VICTIM], Signal::KILL).await?;
+        self.site.start(VICTIM)?;
+        self.wait().await;
+        self.site.until_ready(VICTIM, READY_WITHIN).await?;
+        Ok(())
+    }
+
+    async fn stop_reading_logs(&mut self) -> anyhow::Result<()> {
+        self.watch.expect(&[self.all_but(&[VICTIM])]);
+        for index in self.all() {
+            self.site.log_pipe(index)?.stall()?;
+        }
+        clock::pause(UNREAD_BEFORE_KILL).await;
+        self.end(&[VICTIM], Signal::KILL).await?;
+        // A supervisor gives a new process an empty pipe.
+        self.site.log_pipe(VICTIM)?.drain();
+        self.site.start(VICTIM)?;
+        clock::pause(self.plan.duration.saturating_sub(UNREAD_BEFORE_KILL)).await;
+        for index in self.all() {
+            self.site.log_pipe(index)?.resume();
+        }
+        self.site.until_ready(VICTIM, READY_WITHIN).await?;
         Ok(())
     }
 

@@ -2,12 +2,13 @@
 //! under load through nginx, with a history that is judged.
 //!
 //! The modules: [`inject`] (the faults), [`sites`] (those of two sites), [`upgrade`] (the longest of them), [`ready`] (which
-//! nodes are ready meanwhile), [`run`] (one run), [`report`] (the results).
+//! nodes are ready meanwhile), `expectation` (what users may notice), [`run`] (one run), [`report`] (the results).
 //!
 //! Promises: load and history begin before the fault and continue after it; in every connected group
 //! of nodes, one must stay ready; after the fault, all nodes must form one cluster again in time.
 //! Does not: run two faults at a time.
 
+mod expectation;
 pub mod inject;
 pub mod ready;
 pub mod report;
@@ -22,6 +23,7 @@ use clap::builder::TypedValueParser as _;
 use clap::{Args, ValueEnum, value_parser};
 
 use crate::cli::time;
+use crate::logins::LoginPlan;
 use crate::site::NODES_MAX;
 
 /// What to do.
@@ -37,7 +39,7 @@ pub struct Plan {
     #[arg(long, value_name = "CASTOR")]
     pub before: Option<PathBuf>,
     /// How long each fault lasts
-    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", default_value = "20s", value_parser = time::parse)]
     pub duration: Duration,
     /// Delay of the line between two sites, in each direction
     #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = time::parse)]
@@ -54,6 +56,9 @@ pub struct Plan {
     /// Load: pairs of a ticket and its validation per second
     #[arg(long, default_value_t = 30.0)]
     pub rate: f64,
+    /// Load: logins per second of each kind: OIDC, SAML with either binding, and TOTP
+    #[arg(long, default_value_t = 2, value_parser = value_parser!(u32).range(0..=100))]
+    pub logins: u32,
     /// Load: races per second, in which two nodes validate the same ticket at the same moment
     #[arg(long)]
     pub races: Option<f64>,
@@ -63,6 +68,19 @@ pub struct Plan {
     /// Folder for the histories, and for the logs of the nodes and of nginx
     #[arg(long, value_name = "DIR")]
     pub history: Option<PathBuf>,
+}
+
+impl Plan {
+    /// The load beside CAS. An upgrade has none, because the earliest release has only CAS. `slow-line` has none, because
+    /// it measures a login with a real password hash.
+    fn login_plan(&self, nemesis: Nemesis) -> Option<LoginPlan> {
+        let has_logins =
+            self.logins > 0 && !matches!(nemesis, Nemesis::RollingUpgrade | Nemesis::SlowLine);
+        has_logins.then_some(LoginPlan {
+            per_second: self.logins,
+            nodes: self.nodes,
+        })
+    }
 }
 
 /// What can be done to a site, as the help says it.
@@ -82,6 +100,18 @@ pub enum Nemesis {
     OneWay,
     /// a minority cut off from the majority, nginx reaches both
     Split,
+    /// two nodes cut off from each other, and from nobody else
+    CutPair,
+    /// one node killed, and started again while it is cut off from the others
+    RestartCut,
+    /// a new node that nginx reaches, but no other node; no request may fail
+    NewNodeFirewall,
+    /// one host loses power: its node is gone, and all packets are dropped
+    PowerOff,
+    /// seeds are names and the first name server is silent; one node is killed and started
+    SlowDns,
+    /// nobody reads the output of the nodes; one node is killed and started
+    UnreadLog,
     /// 100 ms and 5 % loss between all hosts
     SlowLossy,
     /// one node cut off and back every second
@@ -128,7 +158,7 @@ impl Nemesis {
     /// The smallest number of nodes for this fault.
     pub fn nodes_min(self) -> usize {
         match self {
-            Self::KillTwo | Self::Split => 3,
+            Self::KillTwo | Self::Split | Self::CutPair => 3,
             _ if self.has_sites() => 4,
             _ => 2,
         }
@@ -161,6 +191,11 @@ impl Nemesis {
         self == Self::AddRemove
     }
 
+    /// Whether it needs one more host: for a new node, or for the second proxy.
+    pub fn needs_spare_host(self) -> bool {
+        matches!(self, Self::AddRemove | Self::NewNodeFirewall) || self.has_sites()
+    }
+
     /// Whether all nodes lose their memory at once.
     pub fn forgets(self) -> bool {
         self == Self::StartTogether
@@ -170,14 +205,14 @@ impl Nemesis {
     /// accepted request.
     pub fn touches(self, nodes: usize) -> Vec<usize> {
         match self {
-            Self::SlowLossy | Self::DiskFull | Self::SlowLine => Vec::new(),
+            Self::SlowLossy | Self::DiskFull | Self::SlowLine | Self::NewNodeFirewall => Vec::new(),
             Self::RollingRestart
             | Self::RollingUpgrade
             | Self::StartTogether
             | Self::CutLine
             | Self::LoseActive
             | Self::LosePassive => (0..nodes).collect(),
-            Self::KillTwo => vec![inject::VICTIM, inject::second_victim(nodes)],
+            Self::KillTwo | Self::CutPair => vec![inject::VICTIM, inject::second_victim(nodes)],
             Self::Split => inject::minority(nodes).collect(),
             _ => vec![inject::VICTIM],
         }
@@ -195,6 +230,10 @@ impl Nemesis {
             Self::Isolate
                 | Self::OneWay
                 | Self::Split
+                | Self::CutPair
+                | Self::RestartCut
+                | Self::NewNodeFirewall
+                | Self::PowerOff
                 | Self::SlowLossy
                 | Self::Flap
                 | Self::CutLine

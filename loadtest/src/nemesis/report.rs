@@ -1,6 +1,6 @@
 //! The results of the runs, as text, as JSON and as a record.
 //!
-//! Promises: the last line counts operations, double validations, false refusals, lost sessions.
+//! Promises: the last line counts operations, double validations, false refusals, lost sessions and lost cookies.
 //! Does not: judge.
 
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use crate::environment::Environment;
 use crate::faults::course::Course;
 use crate::faults::races::Ended;
 use crate::histogram::Latencies;
+use crate::impact::Impact;
 use crate::report::number;
 use crate::run::{self, Kind, Run, Table};
 
@@ -49,6 +50,8 @@ pub struct Outcome {
     pub races: Option<Ended>,
     /// What visits took over the line between two sites, if they were measured.
     pub lines: Vec<Line>,
+    /// What users noticed, in all protocols.
+    pub impact: Impact,
     /// The result of checking the history.
     pub verdict: Verdict,
     /// How it went over time.
@@ -78,7 +81,7 @@ impl Outcome {
             .converged_ms
             .map_or(run::UNKNOWN.to_owned(), |ms| ms.to_string());
         let mut text = format!(
-            "{:16} {} nodes: {:>6} operations, {} unknown, {} validated twice, {} refused, {} lost; \
+            "{:17} {} nodes: {:>6} operations, {} unknown, {} validated twice, {} refused, {} lost; \
              not ready {} ms, one cluster after {converged} ms; load: {} right; in the fault {} answers, \
              wrong: {}, pairs p50 {} p99 {} max {} ms; after it wrong: {}{}\n",
             self.nemesis,
@@ -98,6 +101,10 @@ impl Outcome {
             self.clients_after,
             if self.passed { "" } else { "  FAILED" },
         );
+        text.push_str(&format!(
+            "    first 8 s: {}\n    later:     {}\n",
+            self.impact.first_8s, self.impact.later
+        ));
         if let Some(races) = &self.races {
             text.push_str(&format!(
                 "    races: {} won, {} won twice, {} refused at both nodes, {} undecided, {} not begun; \
@@ -165,7 +172,8 @@ impl Report {
             .count("operations", self.sum(Verdict::operations))
             .count("double_validations", self.sum(double))
             .count("false_refusals", self.sum(Verdict::refused))
-            .count("lost_sessions", self.lost());
+            .count("lost_sessions", self.lost())
+            .count("lost_cookies", self.lost_cookies());
         run.tables.push(self.table());
         run.note(format!(
             "Judged are the histories, by the rules of castor-loadtest check: {} operations; of them \
@@ -207,6 +215,7 @@ impl Report {
     fn table(&self) -> Table {
         Table::of("Faults", &self.outcomes, |outcome| {
             let verdict = &outcome.verdict;
+            let Impact { first_8s, later } = &outcome.impact;
             let passed = if outcome.passed { "passed" } else { "FAILED" };
             [
                 ("fault", outcome.nemesis.as_str().into()),
@@ -215,6 +224,14 @@ impl Report {
                 ("validated twice", double(verdict).into()),
                 ("refused", verdict.refused().into()),
                 ("sessions lost", outcome.lost.into()),
+                ("cookies lost", outcome.impact.lost_cookies().into()),
+                ("failed, first 8 s", first_8s.failed_total().into()),
+                ("failed later", later.failed_total().into()),
+                (
+                    "asked to log in, first 8 s",
+                    first_8s.asked_to_log_in.into(),
+                ),
+                ("asked to log in later", later.asked_to_log_in.into()),
                 ("not ready, ms", outcome.not_ready_ms.into()),
                 ("one cluster after, ms", outcome.converged_ms.into()),
                 ("answers in the fault", outcome.answers.into()),
@@ -238,6 +255,11 @@ impl Report {
         self.outcomes.iter().map(|outcome| outcome.lost).sum()
     }
 
+    fn lost_cookies(&self) -> u64 {
+        let impacts = self.outcomes.iter().map(|outcome| &outcome.impact);
+        impacts.map(Impact::lost_cookies).sum()
+    }
+
     /// The last line.
     pub fn last_line(&self) -> String {
         let failed = self
@@ -247,12 +269,13 @@ impl Report {
             .count();
         format!(
             "{} nemeses, {failed} failed: {} operations, {} double validations, {} false refusals, \
-             {} lost sessions",
+             {} lost sessions, {} lost cookies",
             self.outcomes.len(),
             self.sum(Verdict::operations),
             self.sum(double),
             self.sum(Verdict::refused),
             self.lost(),
+            self.lost_cookies(),
         )
     }
 }

@@ -3,12 +3,14 @@
 //! Promises: all started processes are stopped, even after an error; the history, the load, the
 //! readiness and the sessions at the end decide whether the run passed. Does not: create hosts.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
+use super::expectation::Expectation;
 use super::inject::{Injection, prepare};
 use super::ready::Watch;
 use super::report::{Outcome, Report};
@@ -23,11 +25,14 @@ use crate::faults::races::{Ended, Races};
 use crate::faults::report::millis;
 use crate::faults::{self, sessions};
 use crate::history::{Header, Phase, Recorder};
+use crate::impact::{Event, Impact};
 use crate::judge::Mistake;
 use crate::lab::Lab;
 use crate::lock::lock;
+use crate::logins::LoginPlan;
 use crate::progress::say;
 use crate::site::cluster::READY_WITHIN;
+use crate::site::files::node_name;
 use crate::site::{Hosts, Site};
 
 /// Longest time after a fault until all nodes form one cluster again.
@@ -83,8 +88,7 @@ pub async fn all(
 
 async fn one(hosts: &Hosts, plan: &Plan, nemesis: Nemesis, dir: &Path) -> anyhow::Result<Outcome> {
     hosts.switch().heal();
-    // A node to add, or the host of the second proxy.
-    let spare = usize::from(nemesis == Nemesis::AddRemove || nemesis.has_sites());
+    let spare = usize::from(nemesis.needs_spare_host());
     let counts = [plan.nodes + spare, plan.nodes];
     let mut site = Site::make(
         hosts,
@@ -93,7 +97,10 @@ async fn one(hosts: &Hosts, plan: &Plan, nemesis: Nemesis, dir: &Path) -> anyhow
         counts,
         plan.seed.unwrap_or_default(),
     )?;
-    let outcome = in_site(&mut site, plan, nemesis, dir).await;
+    let outcome = match bring_up(&mut site, plan, nemesis).await {
+        Ok(()) => in_site(&mut site, plan, nemesis, dir).await,
+        Err(error) => Err(error),
+    };
     keep_logs(plan, nemesis, dir, counts[0]);
     site.stop().await;
     outcome
@@ -106,26 +113,19 @@ async fn in_site(
     dir: &Path,
 ) -> anyhow::Result<Outcome> {
     let members: Vec<usize> = (0..plan.nodes).collect();
-    bring_up(site, plan, nemesis, &members).await?;
-
     let mut lab = Lab::of(site.cluster(plan.nodes), CALL_TIMEOUT, SERVICE, 3)?;
+    let (logins, formed) = form_cluster(site, plan, nemesis, &lab).await?;
     let file = history_file(plan, nemesis, dir);
-    let lives = Header {
-        ticket_life_ms: Some(TICKET_LIFE_MS),
-        session_life_ms: Some(SESSION_LIFE_MS),
-        ..Header::default()
-    };
-    let recorder = Recorder::create(&file, &lab.cluster, lives)?;
-    lab.history = recorder.history();
-    let (load, people) = Loads::start(&lab, plan, nemesis, &load_plan(plan)).await?;
-    let races = plan.races;
-    let touched = nemesis.touches(plan.nodes);
-    let races = races.map(|per_second| Races::start(&lab, per_second, people, touched));
+    let recorder = record_history(&mut lab, &file)?;
+    let (load, people) = Loads::start(&lab, plan, nemesis, &load_plan(plan), logins).await?;
+    let race = |per_second| Races::start(&lab, per_second, people, nemesis.touches(plan.nodes));
+    let races = plan.races.map(race);
     let faulty = |is: bool| races.iter().for_each(|races| races.faulty(is));
     let watch = Watch::start(&lab.cluster)?;
     clock::pause(BEFORE).await;
     let calm = load.window();
 
+    let began = clock::monotonic();
     load.begin(&lab.history, &nemesis.name());
     faulty(true);
     let mut injection = Injection {
@@ -139,16 +139,15 @@ async fn in_site(
     let lines = injection.lines;
     let ended = clock::monotonic();
     let converged = until_converged(site, &members).await;
-    let converged_ms = converged
-        .as_ref()
-        .ok()
-        .map(|()| millis(clock::since(ended)));
+    let converged_ms = converged.is_ok().then(|| millis(clock::since(ended)));
     faulty(converged.is_err() || !nemesis.restores());
     let not_ready = watch.longest_gap();
     load.mark(&lab.history, &nemesis.name(), Phase::End);
     let during = load.window();
 
     let mut after = calm_again(nemesis, &load).await;
+    let recovered = clock::monotonic();
+    let primary = check_primary_ports(site, &members).await;
     let checked = still_there(nemesis, &lab, &load).await;
     let races = stopped(races).await;
     let course = load.course();
@@ -161,7 +160,8 @@ async fn in_site(
     };
 
     let seen = Seen {
-        errors: vec![injected.err(), converged.err(), equal.err()],
+        results: vec![formed, injected, converged, primary, equal],
+        observed: began..recovered,
         calm,
         during,
         after,
@@ -172,10 +172,55 @@ async fn in_site(
         course,
         lines,
     };
-    Judged::new(nemesis, plan.nodes).outcome(&seen, &file)
+    let expectation = Expectation::new(nemesis, plan, logins);
+    Judged::new(nemesis, plan.nodes).outcome(&seen, &expectation, &file)
 }
 
-/// The first results after a fault. If it has ended all sessions, somebody has signed in again by then.
+/// Waits until the nodes are one cluster, and sets it up for the logins. Nodes that do not find each other fail the run, but
+/// get the CAS load, which shows what that does to users.
+async fn form_cluster(
+    site: &Site<'_>,
+    plan: &Plan,
+    nemesis: Nemesis,
+    lab: &Lab,
+) -> anyhow::Result<(Option<LoginPlan>, anyhow::Result<()>)> {
+    let members: Vec<usize> = (0..plan.nodes).collect();
+    let formed = until_converged(site, &members).await;
+    let logins = plan.login_plan(nemesis).filter(|_| formed.is_ok());
+    if let Some(logins) = logins {
+        logins.register(site, lab).await?;
+    }
+    Ok((logins, formed.context("before the fault")))
+}
+
+fn record_history(lab: &mut Lab, file: &Path) -> anyhow::Result<Recorder> {
+    let lives = Header {
+        ticket_life_ms: Some(TICKET_LIFE_MS),
+        session_life_ms: Some(SESSION_LIFE_MS),
+        ..Header::default()
+    };
+    let recorder = Recorder::create(file, &lab.cluster, lives)?;
+    lab.history = recorder.history();
+    Ok(recorder)
+}
+
+/// nginx hides a node that never opens its primary port again, so no request would show it.
+async fn check_primary_ports(site: &mut Site<'_>, members: &[usize]) -> anyhow::Result<()> {
+    let deadline = clock::monotonic() + CONVERGED_WITHIN;
+    for index in members {
+        let is_open = |status: serde_json::Value| status["primary"] == true;
+        while site.has_primary_port(*index)? && !site.status(*index).await.is_ok_and(is_open) {
+            if clock::monotonic() > deadline {
+                bail!("{} keeps its primary port closed", node_name(*index));
+            }
+            clock::pause(Duration::from_millis(50)).await;
+        }
+    }
+    Ok(())
+}
+
+/// The first results after a fault. If it has ended all sessions, somebody has signed in again by then. Only the CAS load
+/// goes on afterwards.
 async fn calm_again(nemesis: Nemesis, load: &Loads) -> Window {
     clock::pause(AFTER).await;
     let mut after = load.window();
@@ -184,6 +229,7 @@ async fn calm_again(nemesis: Nemesis, load: &Loads) -> Window {
         clock::pause(Duration::from_secs(1)).await;
         after.merge(load.window());
     }
+    load.end_logins();
     after
 }
 
@@ -202,7 +248,9 @@ async fn still_there(nemesis: Nemesis, lab: &Lab, load: &Loads) -> sessions::Che
 
 /// The results of a run besides its history.
 struct Seen {
-    errors: Vec<Option<anyhow::Error>>,
+    results: Vec<anyhow::Result<()>>,
+    /// From the beginning of the fault until the check of all sessions, which is a heavy load of its own.
+    observed: Range<Instant>,
     calm: Window,
     during: Window,
     after: Window,
@@ -214,13 +262,13 @@ struct Seen {
     lines: Vec<Line>,
 }
 
-async fn bring_up(
-    site: &mut Site<'_>,
-    plan: &Plan,
-    nemesis: Nemesis,
-    members: &[usize],
-) -> anyhow::Result<()> {
+async fn bring_up(site: &mut Site<'_>, plan: &Plan, nemesis: Nemesis) -> anyhow::Result<()> {
+    let members: &[usize] = &Vec::from_iter(0..plan.nodes);
     prepare(plan, nemesis, site)?;
+    let hosts = plan.nodes + usize::from(nemesis.needs_spare_host());
+    if let Some(logins) = plan.login_plan(nemesis) {
+        logins.configure(site, hosts)?;
+    }
     for index in members {
         site.start(*index)?;
     }
@@ -229,12 +277,14 @@ async fn bring_up(
     }
     if nemesis.has_sites() {
         sites::until_known(site, plan.nodes).await?;
-        sites::fronts(site, plan.nodes).await?;
-    } else {
-        site.front(members)?;
-        site.until_front(Site::FRONT).await?;
+        return sites::fronts(site, plan.nodes).await;
     }
-    until_converged(site, members).await
+    match nemesis {
+        // nginx has the new node from the start, because a reload would close the connections of clients.
+        Nemesis::NewNodeFirewall => site.front(&(0..hosts).collect::<Vec<_>>())?,
+        _ => site.front(members)?,
+    }
+    site.until_front(Site::FRONT).await
 }
 
 struct Judged {
@@ -252,11 +302,17 @@ impl Judged {
         }
     }
 
-    fn outcome(mut self, seen: &Seen, file: &Path) -> anyhow::Result<Outcome> {
-        let errors = seen.errors.iter().flatten();
+    fn outcome(
+        mut self,
+        seen: &Seen,
+        expectation: &Expectation,
+        file: &Path,
+    ) -> anyhow::Result<Outcome> {
+        let errors = seen.results.iter().filter_map(|step| step.as_ref().err());
         self.failures
             .extend(errors.map(|error| format!("{error:#}")));
         self.load(seen);
+        let impact = self.judge_impact(seen, expectation);
         self.lost(&seen.checked);
         self.races(seen.races.as_ref());
         self.visits(&seen.lines);
@@ -281,6 +337,7 @@ impl Judged {
             converged_ms: seen.converged_ms,
             races: seen.races.clone(),
             lines: seen.lines.clone(),
+            impact,
             verdict,
             course: Arc::clone(&seen.course),
         })
@@ -317,6 +374,15 @@ impl Judged {
         if during.pairs == 0 && !self.nemesis.forgets() {
             self.fail("no pair succeeded during the fault");
         }
+    }
+
+    fn judge_impact(&mut self, seen: &Seen, expectation: &Expectation) -> Impact {
+        let since_fault = seen.during.events.iter().chain(&seen.after.events);
+        let applies = |event: &&Event| expectation.applies_to(event, seen.observed.end);
+        let events: Vec<Event> = since_fault.filter(applies).copied().collect();
+        let violations = expectation.check(&seen.calm.events, &events, seen.observed.start);
+        self.failures.extend(violations);
+        Impact::count(&events, seen.observed.start)
     }
 
     fn races(&mut self, races: Option<&Ended>) {
@@ -453,7 +519,7 @@ fn keep_logs(plan: &Plan, nemesis: Nemesis, dir: &Path, count: usize) {
         return;
     };
     for index in 0..count {
-        let node = crate::site::files::node_name(index);
+        let node = node_name(index);
         let log = dir.join(&node).join("castor.log");
         let kept = folder.join(format!("{}-{node}.log", nemesis.name()));
         // A node that was never started has no log.

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use rustix::process::Signal;
 use serde::Serialize;
 
 use super::inject::Injection;
@@ -17,7 +16,9 @@ use crate::faults::course::Course;
 use crate::faults::load::{Load, Window};
 use crate::faults::{self, visits};
 use crate::history::{History, Phase};
+use crate::impact::Protocol;
 use crate::lab::Lab;
+use crate::logins::{LoginPlan, Logins};
 use crate::person::Person;
 use crate::site::Site;
 
@@ -180,17 +181,7 @@ impl Injection<'_, '_> {
         let Some(lost) = nemesis.lost(self.plan.nodes) else {
             return Ok(());
         };
-        let left = self.all_but(&lost.nodes);
-        self.watch.expect(std::slice::from_ref(&left));
-        let ours = lost.ports();
-        let others: Vec<usize> = (0..=Site::port(self.plan.nodes))
-            .filter(|port| !ours.contains(port))
-            .collect();
-        self.cut_between(&ours, &others, true);
-        self.end(&lost.nodes, Signal::KILL).await?;
-        self.wait().await;
-        self.cut_between(&ours, &others, false);
-        self.start_and_wait(&lost.nodes).await
+        self.power_off(&lost.nodes, &lost.ports()).await
     }
 }
 
@@ -200,6 +191,8 @@ pub(super) struct Loads {
     counted: Vec<Load>,
     /// That at a site that will be lost.
     lost: Option<Load>,
+    /// OIDC, SAML and MFA logins at the proxies whose answers count.
+    logins: Vec<Logins>,
 }
 
 impl Loads {
@@ -210,15 +203,25 @@ impl Loads {
         plan: &Plan,
         nemesis: Nemesis,
         load: &faults::Plan,
+        logins: Option<LoginPlan>,
     ) -> anyhow::Result<(Self, Vec<Person>)> {
-        let (counted, lost) = nemesis.fronts(plan.nodes);
+        let (fronts, lost) = nemesis.fronts(plan.nodes);
         let at = |port: usize| lab.at(Site::front_url(port));
         let lost = lost.map(at);
-        let counted: Vec<Lab> = counted.into_iter().map(at).collect();
+        let counted: Vec<Lab> = fronts.iter().copied().map(at).collect();
         let first = lost.as_ref().or(counted.first()).unwrap_or(lab);
         let people = first.sign_in_many(plan.sessions).await?;
         let begin = |lab: &Lab| Load::start(lab, load, people.clone());
+        let begin_logins = |port: &usize| {
+            // The first two of the three voters are at the site of the first proxy.
+            let mfa = match *port {
+                Site::FRONT => Protocol::Mfa,
+                _ => Protocol::MfaWithoutQuorum,
+            };
+            Some(Logins::start(&at(*port), logins?, mfa))
+        };
         let loads = Self {
+            logins: fronts.iter().filter_map(begin_logins).collect(),
             counted: counted.iter().map(begin).collect(),
             lost: lost.as_ref().map(begin),
         };
@@ -240,18 +243,27 @@ impl Loads {
 
     /// The results that count since the last call.
     pub(super) fn window(&self) -> Window {
-        merged(self.counted.iter().map(Load::window))
+        let mut window = merged(self.counted.iter().map(Load::window));
+        let events = self.logins.iter().flat_map(Logins::take_events);
+        window.events.extend(events);
+        window
     }
 
     /// All sessions acknowledged so far, those of a lost site included.
     pub(super) fn sessions(&self) -> Vec<Person> {
         let all = self.counted.iter().chain(&self.lost);
-        all.flat_map(Load::sessions).collect()
+        let logins = self.logins.iter().flat_map(Logins::sessions);
+        all.flat_map(Load::sessions).chain(logins).collect()
     }
 
     /// The course at the first proxy that counts.
     pub(super) fn course(&self) -> std::sync::Arc<Course> {
         self.counted.first().map(Load::course).unwrap_or_default()
+    }
+
+    /// Begins no further OIDC, SAML or MFA logins.
+    pub(super) fn end_logins(&self) {
+        self.logins.iter().for_each(Logins::end);
     }
 
     /// Ends all of it; the results that count since the last call.
@@ -264,7 +276,11 @@ impl Loads {
         for load in self.counted {
             windows.push(load.stop().await);
         }
-        merged(windows.into_iter())
+        let mut window = merged(windows.into_iter());
+        for logins in self.logins {
+            window.events.extend(logins.stop().await);
+        }
+        window
     }
 }
 

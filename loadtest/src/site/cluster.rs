@@ -4,7 +4,7 @@
 //! is dropped. Does not: inject faults ([`crate::nemesis`]).
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,9 +12,11 @@ use anyhow::{Context, bail};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use rustix::process::Signal;
 
-use super::files::{Files, HTTP, OPS, USER, front_folder, node_name, run};
+use super::files::{Files, HTTP, OPS, PRIMARY, USER, front_folder, node_name, run};
 use super::hosts::{FIRST_NODE, FRONT, Hosts, PREFIX, address};
 use super::leftovers::GROUPS;
+use super::log_pipe::LogPipe;
+use super::name_servers::NameServers;
 use super::processes::{Process, Program};
 use super::switch::Switch;
 use crate::clock;
@@ -22,12 +24,16 @@ use crate::cluster::{Cluster, Node};
 use crate::http::{Client, HttpRequest};
 use crate::progress::say;
 use crate::rng::Rng;
+use crate::totp;
 
 /// Longest time until a node is ready.
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
 const PROBE_EVERY: Duration = Duration::from_millis(50);
 /// Size of the disk on which each node writes its audit file.
 const DISK: &str = "size=1m";
+/// Keys that earlier releases refuse, as `castor config reference` lists them.
+const STATE_FOLDER: &str = "state_folder";
+const PRIMARY_LISTEN: &str = "primary_listen";
 
 /// A running site.
 pub struct Site<'a> {
@@ -42,8 +48,9 @@ pub struct Site<'a> {
     mounts: Vec<PathBuf>,
     groups: Vec<PathBuf>,
     client: Client,
-    /// Whether a program keeps something on disk, and can be told where.
-    keeps_state: BTreeMap<PathBuf, bool>,
+    /// The output of `config reference` for each program.
+    references: BTreeMap<PathBuf, String>,
+    name_servers: Option<NameServers>,
 }
 
 /// A node of the site.
@@ -58,6 +65,8 @@ pub struct SiteNode {
     pub group: Option<PathBuf>,
     /// The program for its next start, when that differs from the others'.
     pub program: Option<PathBuf>,
+    /// The pipe that gets its output, if a file does not.
+    log_pipe: Option<LogPipe>,
 }
 
 impl<'a> Site<'a> {
@@ -85,7 +94,8 @@ impl<'a> Site<'a> {
             mounts: Vec::new(),
             groups: Vec::new(),
             client: Client::new(Some(&web_ca), Duration::from_secs(1))?,
-            keeps_state: BTreeMap::new(),
+            references: BTreeMap::new(),
+            name_servers: None,
             files,
         };
         for index in 0..count {
@@ -114,6 +124,19 @@ impl<'a> Site<'a> {
     /// A path in the site's folder.
     pub fn path(&self, inside: &str) -> String {
         self.files.path(inside)
+    }
+
+    /// Adds `count` users with a TOTP app and as many without, before the nodes start. The site's own user gets their
+    /// password, because hashing a real one takes more processor time than all the rest of a load.
+    pub(crate) fn add_users(&mut self, count: u64) -> anyhow::Result<()> {
+        totp::PASSWORD.clone_into(&mut self.password);
+        self.files.write_users(totp::HASH, &totp::users_file(count))
+    }
+
+    /// Writes a file into the site's folder, and returns its path.
+    pub(crate) fn write(&self, inside: &str, text: &str) -> anyhow::Result<String> {
+        self.files.write(inside, text)?;
+        Ok(self.path(inside))
     }
 
     /// The switch.
@@ -156,16 +179,20 @@ impl<'a> Site<'a> {
     pub fn start(&mut self, index: usize) -> anyhow::Result<()> {
         let name = node_name(index);
         let config = self.files.path(&format!("{name}/castor.toml"));
-        let site = self.castor.clone();
         let host = self.hosts.name(FIRST_NODE + index).to_owned();
         let log = self.files.dir.join(&name).join("castor.log");
-        let castor = self.node(index)?.program.clone().unwrap_or(site);
+        let castor = self.program(index)?;
         let mut command = vec![castor.display().to_string()];
         command.extend(["serve", "--config", &config].map(str::to_owned));
-        if self.keeps_state(&castor)? {
+        if self.knows_key(index, STATE_FOLDER)? {
             let state = self.files.path(&format!("{name}/state"));
             command.extend(["--set".to_owned(), format!("node.state_folder={state}")]);
         }
+        if self.has_primary_port(index)? {
+            let listen = socket_address(index, PRIMARY);
+            command.extend(["--set".to_owned(), format!("http.primary_listen={listen}")]);
+        }
+        let etc = self.name_servers.as_ref().map(NameServers::etc);
         let node = self.node(index)?;
         for setting in &node.settings {
             command.extend(["--set".to_owned(), setting.clone()]);
@@ -176,6 +203,8 @@ impl<'a> Site<'a> {
             command,
             environment: node.environment.clone(),
             log,
+            pipe: node.log_pipe.as_ref().map(LogPipe::path),
+            etc,
             at_our_end: "KILL",
             join: node.group.as_ref().map(|group| group.join("cgroup.procs")),
         };
@@ -183,15 +212,25 @@ impl<'a> Site<'a> {
         Ok(())
     }
 
-    /// The first release keeps nothing, and refuses the key for the folder.
-    fn keeps_state(&mut self, castor: &Path) -> anyhow::Result<bool> {
-        if let Some(known) = self.keeps_state.get(castor) {
-            return Ok(*known);
+    fn program(&mut self, index: usize) -> anyhow::Result<PathBuf> {
+        let own = self.node(index)?.program.clone();
+        Ok(own.unwrap_or_else(|| self.castor.clone()))
+    }
+
+    /// Whether the program of node `index` has `http.primary_listen`.
+    pub(crate) fn has_primary_port(&mut self, index: usize) -> anyhow::Result<bool> {
+        self.knows_key(index, PRIMARY_LISTEN)
+    }
+
+    fn knows_key(&mut self, index: usize, key: &str) -> anyhow::Result<bool> {
+        let castor = self.program(index)?;
+        if let Some(reference) = self.references.get(&castor) {
+            return Ok(reference.contains(key));
         }
-        let keys = run(castor, &["config", "reference"], "")?;
-        let keeps = keys.contains("state_folder");
-        self.keeps_state.insert(castor.to_owned(), keeps);
-        Ok(keeps)
+        let reference = run(&castor, &["config", "reference"], "")?;
+        let knows = reference.contains(key);
+        self.references.insert(castor, reference);
+        Ok(knows)
     }
 
     /// Waits until node `index` is ready; returns how long that took.
@@ -279,7 +318,17 @@ impl<'a> Site<'a> {
         members: &[usize],
         others: &[usize],
     ) -> anyhow::Result<()> {
-        self.files.nginx(port, members, others)?;
+        let mut primary = Vec::new();
+        for index in members {
+            let has_port = self.has_primary_port(*index)?;
+            primary.push(socket_address(
+                *index,
+                if has_port { PRIMARY } else { HTTP },
+            ));
+        }
+        let all = members.iter().chain(others);
+        let backup: Vec<_> = all.map(|index| socket_address(*index, HTTP)).collect();
+        self.files.nginx(port, &primary, &backup)?;
         if let Some(nginx) = self.fronts.get(&port) {
             return nginx.signal(Signal::HUP);
         }
@@ -303,6 +352,8 @@ impl<'a> Site<'a> {
             command: command.map(str::to_owned).to_vec(),
             environment: Vec::new(),
             log: file("nginx.log").into(),
+            pipe: None,
+            etc: None,
             // If it were killed, its workers would keep running.
             at_our_end: "TERM",
             join: None,
@@ -341,6 +392,37 @@ impl<'a> Site<'a> {
         std::fs::write(group.join("memory.limit_in_bytes"), bytes.to_string())?;
         self.node(index)?.group = Some(group);
         Ok(())
+    }
+
+    /// Sends the log and the audit log of node `index` into a pipe from its next start on.
+    pub(crate) fn log_into_pipe(&mut self, index: usize) -> anyhow::Result<()> {
+        let log = self.files.dir.join(node_name(index)).join("castor.log");
+        let node = self.node(index)?;
+        node.log_pipe = Some(LogPipe::create(&log)?);
+        node.settings.push("audit.output=stdout".to_owned());
+        Ok(())
+    }
+
+    /// The pipe of node `index`.
+    pub(crate) fn log_pipe(&mut self, index: usize) -> anyhow::Result<&LogPipe> {
+        let pipe = self.node(index)?.log_pipe.as_ref();
+        pipe.with_context(|| format!("{} does not log into a pipe", node_name(index)))
+    }
+
+    /// From their next start on, the nodes have names as seeds, and their first name server is silent.
+    pub(crate) fn use_slow_dns(&mut self) -> anyhow::Result<()> {
+        let servers = NameServers::start(self.hosts, &self.files, self.nodes.len())?;
+        for node in &mut self.nodes {
+            node.settings.push(servers.seeds_setting());
+        }
+        self.name_servers = Some(servers);
+        Ok(())
+    }
+
+    /// Whether a node has asked the silent name server.
+    pub(crate) fn has_waited_for_dns(&self) -> bool {
+        let servers = self.name_servers.as_ref();
+        servers.is_some_and(NameServers::has_ignored_query)
     }
 
     /// Ends all processes.
@@ -421,6 +503,10 @@ fn remove_group(group: &Path) {
         }
         clock::block(PROBE_EVERY);
     }
+}
+
+fn socket_address(index: usize, port: u16) -> SocketAddrV4 {
+    SocketAddrV4::new(address(FIRST_NODE + index), port)
 }
 
 fn ops_url(index: usize) -> String {

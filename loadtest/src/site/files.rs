@@ -5,7 +5,7 @@
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -20,7 +20,10 @@ use super::hosts::{FIRST_NODE, FRONT, address};
 pub const HTTP: u16 = 8443;
 /// Port of the nodes' operations listener.
 pub const OPS: u16 = 8444;
-const CLUSTER: u16 = 8445;
+/// Port of the cluster network.
+pub(super) const CLUSTER: u16 = 8445;
+/// Port of `http.primary_listen`.
+pub(super) const PRIMARY: u16 = 8446;
 /// User who may sign in.
 pub const USER: &str = "casuser";
 /// The name in the site's web certificate.
@@ -79,14 +82,7 @@ impl Files {
         let pki = files.path("pki");
         files.castor(&["pki", "init", "--cluster", "lab", "--dir", &pki], "")?;
         let hash = files.castor(&["password", "hash"], password)?;
-        files.write(
-            "users.toml",
-            &format!(
-                "[[user]]\nname = \"{USER}\"\npassword = \"{}\"\n[user.attributes]\n\
-                 mail = [\"casuser@example.org\"]\ndisplayName = [\"Casey User\"]\n",
-                hash.trim()
-            ),
-        )?;
+        files.write_users(hash.trim(), "")?;
         files.write("services/Load-1.json", SERVICE)?;
         files.web_certificate(count)?;
         for index in 0..count {
@@ -101,27 +97,42 @@ impl Files {
         Ok(files)
     }
 
+    /// Writes the users file: [`USER`] with this password hash, and the entries of `others`.
+    pub(super) fn write_users(&self, hash: &str, others: &str) -> anyhow::Result<()> {
+        let text = format!(
+            "[[user]]\nname = \"{USER}\"\npassword = \"{hash}\"\n[user.attributes]\n\
+             mail = [\"casuser@example.org\"]\ndisplayName = [\"Casey User\"]\n{others}"
+        );
+        self.write("users.toml", &text)
+    }
+
     /// A path in the folder.
     pub fn path(&self, inside: &str) -> String {
         self.dir.join(inside).display().to_string()
     }
 
-    /// Writes nginx.conf for the host at `port` and the nodes `members`; the `others` are asked only when these fail.
+    /// Writes nginx.conf for the host at `port`. nginx asks the `backup` addresses only when the `primary` ones fail.
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn nginx(&self, port: usize, members: &[usize], others: &[usize]) -> anyhow::Result<()> {
+    pub fn nginx(
+        &self,
+        port: usize,
+        primary: &[SocketAddrV4],
+        backup: &[SocketAddrV4],
+    ) -> anyhow::Result<()> {
         let folder = front_folder(port);
         let inside = |name: &str| format!("{folder}/{name}");
         self.folder(&inside("logs"))?;
         self.folder(&inside("temp"))?;
-        let server = |index: &usize| format!("{}:{HTTP}", address(FIRST_NODE + index));
-        let nodes = members.iter().chain(others).map(server);
+        let as_text =
+            |all: &[SocketAddrV4]| all.iter().map(ToString::to_string).collect::<Vec<_>>();
         let values = context! {
             pid => self.path(&inside("nginx.pid")),
             logs => self.path(&inside("logs")),
             temp => self.path(&inside("temp")),
-            nodes => nodes.collect::<Vec<_>>(),
+            primary => as_text(primary),
+            nodes => as_text(backup),
             listen => [format!("{}:{HTTP}", address(port))],
             host => HOST,
             prefix => "/cas",
@@ -129,21 +140,17 @@ impl Files {
             key => self.path("web.key"),
             ca => self.path("web-ca.pem"),
         };
-        let mut text = Environment::new().render_str(NGINX, values)?;
-        for other in others.iter().map(server) {
-            // Its second line, as a backup, stays.
-            text = text.replace(&format!("server {other} max_fails=10 fail_timeout=2s;"), "");
-        }
+        let text = Environment::new().render_str(NGINX, values)?;
         self.write(&inside("nginx.conf"), &text)
     }
 
-    fn folder(&self, inside: &str) -> anyhow::Result<()> {
+    pub(super) fn folder(&self, inside: &str) -> anyhow::Result<()> {
         let folder = self.dir.join(inside);
         std::fs::create_dir_all(&folder)
             .with_context(|| format!("cannot make {}", folder.display()))
     }
 
-    fn write(&self, inside: &str, text: &str) -> anyhow::Result<()> {
+    pub(super) fn write(&self, inside: &str, text: &str) -> anyhow::Result<()> {
         let path = self.dir.join(inside);
         let says = || format!("cannot write {}", path.display());
         let mut file = OpenOptions::new()

@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io::Write as _;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -89,6 +89,16 @@ impl Hosts {
         &self.switch
     }
 
+    /// Binds a non-blocking UDP socket to `udp_port` on the host at `port`.
+    pub(super) fn bind_udp(&self, port: usize, udp_port: u16) -> anyhow::Result<UdpSocket> {
+        let bound = run_in(self.name(port), move || {
+            let socket = UdpSocket::bind((address(port), udp_port))?;
+            socket.set_nonblocking(true)?;
+            Ok(socket)
+        });
+        bound.with_context(|| format!("cannot bind UDP port {udp_port} in {}", self.name(port)))
+    }
+
     /// Moves this thread, and the threads that it starts from now on, into the load generator's
     /// host.
     ///
@@ -169,17 +179,22 @@ fn enter(name: &str) -> anyhow::Result<()> {
 
 /// Creates a device `eth0` in the namespace `name`, which this program reads and writes.
 fn tap_in(name: &str) -> anyhow::Result<Tap> {
-    let inside = name.to_owned();
-    // In a thread of its own, because a device belongs to the namespace of the thread that creates
-    // it.
-    let made = std::thread::spawn(move || -> anyhow::Result<Tap> {
-        enter(&inside)?;
+    let made = run_in(name, || {
         let mut tap = Tap::new_named(Interface::new("eth0")?)?;
         tap.set_nonblocking(true)?;
         Ok(tap)
     });
-    match made.join() {
-        Ok(tap) => tap.with_context(|| format!("cannot make a TAP device in {name}")),
-        Err(_) => bail!("cannot make a TAP device in {name}"),
+    made.with_context(|| format!("cannot make a TAP device in {name}"))
+}
+
+/// Runs `work` in a thread of its own, because a device or socket belongs to the namespace of the thread that creates it.
+fn run_in<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    let name = name.to_owned();
+    match std::thread::spawn(move || enter(&name).and_then(|()| work())).join() {
+        Ok(result) => result,
+        Err(_) => bail!("the thread panicked"),
     }
 }

@@ -25,6 +25,10 @@ pub struct Program {
     pub environment: Vec<(String, String)>,
     /// File to which its output is appended.
     pub log: PathBuf,
+    /// A named pipe that gets its output instead. The reader of the pipe writes `log`.
+    pub pipe: Option<PathBuf>,
+    /// Folder with files that replace those of `/etc`, for this program only.
+    pub etc: Option<PathBuf>,
     /// Signal it gets when this program is killed.
     pub at_our_end: &'static str,
     /// File that gets its process id before it starts, such as that of a control group.
@@ -45,8 +49,9 @@ impl Program {
     /// # Errors
     /// When it cannot be started.
     pub fn start(&self) -> anyhow::Result<Process> {
-        let log = File::options().create(true).append(true).open(&self.log);
-        let log = log.with_context(|| format!("cannot write {}", self.log.display()))?;
+        let output = self.pipe.as_ref().unwrap_or(&self.log);
+        let log = File::options().create(true).append(true).open(output);
+        let log = log.with_context(|| format!("cannot write {}", output.display()))?;
         // ip replaces itself by setpriv, and that by the program, so the process id stays the same.
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.host]);
@@ -54,6 +59,12 @@ impl Program {
         if let Some(group) = &self.join {
             let script = "echo $$ >\"$0\" && exec \"$@\"";
             command.args(["sh", "-c", script]).arg(group);
+        }
+        if let Some(etc) = &self.etc {
+            let script = r#"for file in "$0"/*; do mount --bind "$file" "/etc/${file##*/}" || exit; done; exec "$@""#;
+            command
+                .args(["unshare", "--mount", "sh", "-c", script])
+                .arg(etc);
         }
         if !self.environment.is_empty() {
             command.arg("env");

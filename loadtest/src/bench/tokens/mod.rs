@@ -7,7 +7,6 @@
 //! Promises: every answer is checked; a code that all nodes get at the same moment must give tokens once at most, and these must
 //! have ended afterwards. Does not: measure latency.
 
-mod app;
 mod repeat;
 
 use std::path::{Path, PathBuf};
@@ -33,12 +32,12 @@ use crate::environment::Environment;
 use crate::http::{Answer, HttpRequest};
 use crate::judge::{self, Mistake, Tally};
 use crate::lab::Lab;
+use crate::logins::oidc::App;
 use crate::person::Person;
 use crate::progress::Progress;
 use crate::run::build::as_f64;
 use crate::run::{Kind, Run};
 use crate::stop::Stop;
-use app::App;
 use repeat::{REPEATS, repeat};
 
 const NODES: usize = 3;
@@ -154,7 +153,7 @@ async fn register(castor: &Path, folder: &Path, lab: &Lab) -> anyhow::Result<()>
     for algorithm in ["rs256", "es256"] {
         run(&["oidc", "keys", "init", "--algorithm", algorithm]).await?;
     }
-    for app in App::ALL {
+    for app in [App::RSA, App::P256] {
         let file = folder.join(format!("{}.json", app.client_id));
         std::fs::write(&file, app.definition()).with_context(|| file.display().to_string())?;
         run(&["services", "put", &file.display().to_string()]).await?;

@@ -1,4 +1,4 @@
-//! The applications of `bench tokens`, and the requests that they send.
+//! OIDC clients, and the requests that they send.
 
 use http::{HeaderValue, header};
 use serde_json::{Value, json};
@@ -10,27 +10,35 @@ const SECRET: &str = "OnlyForThisMeasurement4711";
 
 /// An application.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct App {
-    pub(super) client_id: &'static str,
+pub(crate) struct App {
+    pub(crate) client_id: &'static str,
     id: u32,
     /// How its tokens are signed.
     algorithm: &'static str,
+    gets_refresh_tokens: bool,
 }
 
 impl App {
-    pub(super) const RSA: Self = Self {
+    pub(crate) const RSA: Self = Self {
         client_id: "loadtest-rsa",
         id: 991_001,
         algorithm: "RS256",
+        gets_refresh_tokens: false,
     };
-    pub(super) const P256: Self = Self {
+    pub(crate) const P256: Self = Self {
         client_id: "loadtest-p256",
         id: 991_002,
         algorithm: "ES256",
+        gets_refresh_tokens: false,
     };
-    pub(super) const ALL: [Self; 2] = [Self::RSA, Self::P256];
+    pub(crate) const REFRESHING: Self = Self {
+        client_id: "loadtest-refresh",
+        id: 991_003,
+        algorithm: "RS256",
+        gets_refresh_tokens: true,
+    };
 
-    pub(super) fn definition(self) -> String {
+    pub(crate) fn definition(self) -> String {
         let definition = json!({
             "@class": "org.apereo.cas.services.OidcRegisteredService",
             "id": self.id,
@@ -40,12 +48,13 @@ impl App {
             "clientSecret": SECRET,
             "bypassApprovalPrompt": true,
             "idTokenSigningAlg": self.algorithm,
+            "generateRefreshToken": self.gets_refresh_tokens,
         });
         definition.to_string()
     }
 
     /// What the browser asks for.
-    pub(super) fn request(self, base: &str) -> String {
+    pub(crate) fn request(self, base: &str) -> String {
         let (client_id, uri) = (self.client_id, encode(REDIRECT_URI));
         format!(
             "{base}/oidc/oidcAuthorize?client_id={client_id}&redirect_uri={uri}&response_type=code&scope=openid%20email"
@@ -53,7 +62,7 @@ impl App {
     }
 
     /// The code in the address to which the browser is sent.
-    pub(super) fn code_in(location: &str) -> Option<String> {
+    pub(crate) fn code_in(location: &str) -> Option<String> {
         let query = location.strip_prefix(REDIRECT_URI)?.strip_prefix('?')?;
         let code = query
             .split('&')
@@ -68,7 +77,7 @@ impl App {
         HttpRequest::post_form(url, &fields.collect::<Vec<_>>())
     }
 
-    pub(super) fn exchange(self, base: &str, code: &str) -> HttpRequest {
+    pub(crate) fn exchange(self, base: &str, code: &str) -> HttpRequest {
         let url = format!("{base}/oidc/oidcAccessToken");
         let fields = [
             ("grant_type", "authorization_code"),
@@ -78,11 +87,16 @@ impl App {
         self.post(url, &fields)
     }
 
-    pub(super) fn introspection(self, base: &str, token: &str) -> HttpRequest {
+    pub(crate) fn refresh(self, base: &str, token: &str) -> HttpRequest {
+        let fields = [("grant_type", "refresh_token"), ("refresh_token", token)];
+        self.post(format!("{base}/oidc/oidcAccessToken"), &fields)
+    }
+
+    pub(crate) fn introspection(self, base: &str, token: &str) -> HttpRequest {
         self.post(format!("{base}/oidc/introspect"), &[("token", token)])
     }
 
-    pub(super) fn userinfo(base: &str, token: &str) -> HttpRequest {
+    pub(crate) fn userinfo(base: &str, token: &str) -> HttpRequest {
         let mut call = HttpRequest::get(format!("{base}/oidc/oidcProfile"));
         if let Ok(value) = HeaderValue::try_from(format!("Bearer {token}")) {
             call.headers.insert(header::AUTHORIZATION, value);
@@ -90,8 +104,13 @@ impl App {
         call
     }
 
-    pub(super) fn access_token(answer: &Answer) -> Option<String> {
+    pub(crate) fn access_token(answer: &Answer) -> Option<String> {
+        Self::field(answer, "access_token")
+    }
+
+    /// A text field of a JSON response.
+    pub(crate) fn field(answer: &Answer, name: &str) -> Option<String> {
         let body: Value = serde_json::from_slice(&answer.body).ok()?;
-        body.get("access_token")?.as_str().map(str::to_owned)
+        body.get(name)?.as_str().map(str::to_owned)
     }
 }
