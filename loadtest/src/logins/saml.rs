@@ -2,13 +2,15 @@
 //!
 //! It signs nothing and verifies no signature.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
 use crate::cas::form;
 use crate::clock;
 use crate::http::{Answer, HttpRequest, encode};
 
 const ENTITY_ID: &str = "https://sp.castor.test/metadata";
 const CONSUMER: &str = "https://sp.castor.test/acs";
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /// How the browser carries a request to the IdP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,14 +40,14 @@ pub(super) fn request(base: &str, binding: Binding, id: &str) -> HttpRequest {
     );
     match binding {
         Binding::Redirect => {
-            let message = encode(&encode_base64(&deflate(xml.as_bytes())));
+            let message = encode(&STANDARD.encode(deflate(xml.as_bytes())));
             HttpRequest::get(format!(
                 "{base}/idp/profile/SAML2/Redirect/SSO?SAMLRequest={message}"
             ))
         }
         Binding::Post => HttpRequest::post_form(
             format!("{base}/idp/profile/SAML2/POST/SSO"),
-            &[("SAMLRequest".to_owned(), encode_base64(xml.as_bytes()))],
+            &[("SAMLRequest".to_owned(), STANDARD.encode(xml))],
         ),
     }
 }
@@ -53,7 +55,7 @@ pub(super) fn request(base: &str, binding: Binding, id: &str) -> HttpRequest {
 /// Whether `page` posts a successful response to the request `id`.
 pub(super) fn is_success(page: &Answer, id: &str) -> bool {
     let response = form::find_hidden(&page.text(), "SAMLResponse").unwrap_or_default();
-    let response = decode_base64(&response);
+    let response = STANDARD.decode(response).unwrap_or_default();
     let xml = String::from_utf8_lossy(&response);
     xml.contains(&format!("InResponseTo=\"{id}\"")) && xml.contains(":status:Success\"")
 }
@@ -68,45 +70,4 @@ fn deflate(data: &[u8]) -> Vec<u8> {
         data,
     ]
     .concat()
-}
-
-fn encode_base64(data: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in data.chunks(3) {
-        let byte = |at: usize| usize::from(chunk.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        text.extend((0..4).map(|at| match at <= chunk.len() {
-            true => char::from(BASE64[bits >> (18 - 6 * at) & 63]),
-            false => '=',
-        }));
-    }
-    text
-}
-
-fn decode_base64(text: &str) -> Vec<u8> {
-    let digit = |byte| BASE64.iter().position(|digit| *digit == byte);
-    let digits: Vec<usize> = text.bytes().filter_map(digit).collect();
-    let mut data = Vec::new();
-    for chunk in digits.chunks(4) {
-        let bits = (0..4).fold(0, |bits, at| bits << 6 | chunk.get(at).unwrap_or(&0));
-        data.extend(bits.to_le_bytes()[..3].iter().rev().take(chunk.len() - 1));
-    }
-    data
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn base64_matches_rfc_4648() {
-        for (data, text) in [
-            ("foob", "Zm9vYg=="),
-            ("fooba", "Zm9vYmE="),
-            ("foobar", "Zm9vYmFy"),
-        ] {
-            assert_eq!(encode_base64(data.as_bytes()), text);
-            assert_eq!(decode_base64(text), data.as_bytes());
-        }
-    }
 }
