@@ -7,9 +7,9 @@ use anyhow::Context as _;
 use crate::app::{App, AppError};
 use castor_commands::{Done, Failure};
 use castor_config::clock::{Clock, Rng};
-use castor_config::{self as config, Sources};
+use castor_config::{self as config, Loaded, Sources};
 use castor_ops::lifecycle::Signals;
-use castor_ops::logging;
+use castor_ops::logging::{self, Logging};
 use castor_preflight::problem::Problem;
 use castor_preflight::{self as preflight, problem};
 
@@ -31,16 +31,29 @@ fn not_started(problems: &[Problem]) -> Failure {
     }
 }
 
+/// How long a node that exits waits for its last log lines.
+const LOG_WAIT: Duration = Duration::from_secs(2);
+
 /// Runs one node until it gets SIGTERM.
 ///
 /// # Errors
 /// Why it did not start, or how it ended.
 pub fn run(sources: Sources) -> Done {
-    let (clock, rng) = (Clock::system(), Rng::system());
     let loaded = config::load(&sources);
     let loaded = loaded.map_err(|error| not_started(&problem::of_configuration(&error)))?;
     // Started before the files are read, so that their warnings are logged.
     let logging = logging::start(&loaded.config.log).context("logging")?;
+    let done = serve(loaded, logging.clone());
+    match (logging.queue().drain(LOG_WAIT), done) {
+        // The reason cannot be printed either, and the service manager must see the exit.
+        (false, Err(Failure::Usage(_))) => Err(Failure::Usage(String::new())),
+        (false, Err(_)) => Err(Failure::Failed(anyhow::anyhow!(""))),
+        (_, done) => done,
+    }
+}
+
+fn serve(loaded: Loaded, logging: Logging) -> Done {
+    let (clock, rng) = (Clock::system(), Rng::system());
     let checked = preflight::check(loaded.clone(), &clock, &rng).or_else(|_| {
         second_look();
         preflight::check(loaded, &clock, &rng)

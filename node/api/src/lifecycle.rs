@@ -1,8 +1,24 @@
 //! Takes nodes out of service and into it again, ends an upgrade, and stops all nodes.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
-/// `POST /admin/v1/drain` and `resume`
+/// The longest time for which an operator can allow MFA without the quorum.
+pub const WITHOUT_QUORUM_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// `GET` and `POST /admin/v1/factors/without-quorum`
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WithoutQuorum {
+    pub node: String,
+    /// `factors.accept_without_quorum`.
+    pub setting: bool,
+    /// How long an operator's permission still lasts.
+    pub seconds_left: u64,
+}
+
+/// `POST /admin/v1/drain`, `resume` and `start-alone`
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {

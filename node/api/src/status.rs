@@ -1,5 +1,7 @@
 //! What a node says of itself and of its peers.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -23,8 +25,23 @@ pub struct Status {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wire: Option<u16>,
     pub state: String,
-    /// Whether all members are ready.
+    /// Whether all members are ready, and all seeds have answered.
     pub healthy: bool,
+    /// `complete`, `majority`, `minority` or `isolated`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connectivity: Option<String>,
+    /// Whether the reverse proxy should prefer this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub primary: Option<bool>,
+    /// The seeds that have never answered this node, or not for a long time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seeds: Option<Vec<Seed>>,
+    /// The nodes that each node reaches. A node that cannot be heard, not even through others, is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reaches: Option<BTreeMap<String, Vec<String>>>,
+    /// Whether the node reaches the MFA quorum; absent without voters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mfa_quorum: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fenced: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,6 +60,9 @@ pub struct Status {
     pub tickets: Option<Map<String, Value>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_bytes: Option<i64>,
+    /// The value of `store_bytes` at which logins are refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store_limit_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub head: Option<Point>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -71,6 +91,56 @@ impl Status {
             ..Member::default()
         }
     }
+
+    /// The members that this node does not reach. If it knows none, the seeds that have not answered.
+    pub fn missing(&self) -> Vec<&str> {
+        let members = self.members.iter().filter(|it| it.link == Some(false));
+        let members: Vec<&str> = members.map(|it| it.node.as_str()).collect();
+        let seeds = self.seeds.iter().flatten().map(|it| it.seed.as_str());
+        if members.is_empty() {
+            seeds.collect()
+        } else {
+            members
+        }
+    }
+
+    /// Who reaches whom: a row for each node, with a cell for each node in the same order.
+    pub fn matrix(&self) -> Vec<(&str, Vec<Link>)> {
+        let others = self.members.iter().map(|it| it.node.as_str());
+        let mut nodes: Vec<&str> = others.chain([self.node.as_str()]).collect();
+        nodes.sort_by_key(|node| order(node));
+        let link = |from: &str, to: &str| match self.reaches.as_ref().and_then(|it| it.get(from)) {
+            _ if from == to => Link::Same,
+            Some(reached) if reached.iter().any(|node| node == to) => Link::Up,
+            Some(_) => Link::Down,
+            None => Link::Unknown,
+        };
+        let row = |from| nodes.iter().map(|to| link(from, to)).collect();
+        nodes.iter().map(|from| (*from, row(from))).collect()
+    }
+}
+
+/// A cell of [`Status::matrix`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    /// Both are the same node.
+    Same,
+    Up,
+    Down,
+    /// The node of this row cannot be heard.
+    Unknown,
+}
+
+/// A seed that has not answered.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Seed {
+    /// As it is configured.
+    pub seed: String,
+    /// `silent`, `unresolved` or `refused`.
+    pub problem: String,
+    /// The same as a sentence.
+    pub detail: String,
 }
 
 /// How far a node has got that fills itself from its peers.
@@ -83,6 +153,19 @@ pub struct Bootstrap {
     pub shards_total: usize,
     pub seconds: f64,
     pub seconds_left: Option<f64>,
+    /// `refused` or `no_majority`, if the node will not become ready by a timeout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<String>,
+}
+
+impl Bootstrap {
+    /// [`Self::blocked`] as a sentence.
+    pub fn explain_block(&self) -> Option<&'static str> {
+        Some(match self.blocked.as_deref()? {
+            "refused" => "a peer has refused it, so a cluster exists already",
+            _ => "it has met no ready node, and no majority of cluster.expect",
+        })
+    }
 }
 
 /// A position in a stream, and when it was reached, in milliseconds since the Unix epoch.

@@ -5,6 +5,7 @@
 //! - [`questions`]: what nodes ask each other
 //! - [`snapshot`]: keeps the sessions while the whole cluster is stopped
 //! - [`tickets`]: the interface to replication
+//! - [`vote_recovery`]: lets a voter that has restarted vote again
 
 pub mod documents;
 pub mod keys;
@@ -13,3 +14,4 @@ pub mod snapshot;
 #[doc(hidden)]
 pub mod testing;
 pub mod tickets;
+pub mod vote_recovery;

@@ -22,6 +22,7 @@ mod mail;
 mod manual;
 mod members;
 mod oidc;
+mod outage;
 mod password;
 mod pki;
 #[cfg(test)]
@@ -74,6 +75,7 @@ enum Command {
     Drain(drain::DrainArgs),
     Resume(drain::ResumeArgs),
     Shutdown(drain::ShutdownArgs),
+    StartAlone(outage::StartAloneArgs),
     Services(services::ServicesArgs),
     Settings(settings::SettingsArgs),
     Oidc(oidc::OidcArgs),
@@ -150,6 +152,7 @@ pub fn main(programs: Programs) -> ExitCode {
         Command::Drain(args) => drain::drain(&args),
         Command::Resume(args) => drain::resume(&args),
         Command::Shutdown(args) => drain::shutdown(&args),
+        Command::StartAlone(args) => outage::start_alone(&args),
         Command::Services(args) => services::run(&args),
         Command::Settings(args) => settings::run(&args),
         Command::Oidc(args) => oidc::run(&args),
@@ -191,10 +194,9 @@ fn print(text: &str) -> Done {
 /// Prints lines to standard error, each with the program's name.
 fn say(text: &str) {
     use std::io::Write as _;
-    let mut out = std::io::stderr().lock();
     for line in text.lines() {
         // Nobody left to tell.
-        let _ = writeln!(out, "castor: {line}");
+        let _ = writeln!(std::io::stderr(), "castor: {line}");
     }
 }
 

@@ -9,6 +9,7 @@ use super::client::{Client, NodeArgs, encode, read_answer};
 use super::table::{self, Column, cell, harmless};
 use super::{Done, Failure, print, print_json, say};
 use castor_api::sessions::{Ended, Session, Sessions, Visited};
+use castor_api::status::Status;
 use castor_config::Period;
 use castor_config::value::Value as _;
 use castor_config::words::count_of;
@@ -218,8 +219,12 @@ fn end(handle: Option<&String>, which: &FilterArgs, node: &NodeArgs, json: bool)
             break some.known;
         }
     };
+    let status: Status = read_answer(&client.get("/admin/v1/status")?)?;
+    let missing = status.missing();
     if json {
-        print_json(&serde_json::json!({ "ended": ended, "unconfirmed": unconfirmed }))?;
+        print_json(
+            &serde_json::json!({ "ended": ended, "unconfirmed": unconfirmed, "missing": missing }),
+        )?;
     } else {
         print(&format!(
             "{} ended\n",
@@ -230,6 +235,12 @@ fn end(handle: Option<&String>, which: &FilterArgs, node: &NodeArgs, json: bool)
         say(&format!(
             "not every node has confirmed {unconfirmed} of them; they end there as soon as it can be reached"
         ));
+    }
+    if !missing.is_empty() {
+        say(&harmless(&format!(
+            "not reached: {}. Sessions that began there meanwhile have not ended: run this there, or again later",
+            missing.join(", ")
+        )));
     }
     match (handle, &which.user) {
         _ if ended > 0 => Ok(()),

@@ -7,20 +7,21 @@ use clap::Args;
 use super::client::{Client, NodeArgs, read_answer};
 use super::table::{self, Column, cell, harmless};
 use super::{Done, Failure, print, print_json};
-use castor_api::status::{Bootstrap, BriefStatus, Member, Status, order};
+use castor_api::status::{Bootstrap, BriefStatus, Link, Member, Status, order};
 
 /// A table of more peers gets a summary.
 const AT_A_GLANCE: usize = 8;
 /// From this lag on the summary names a peer, seconds. Changes take a third of a second at most while nothing is wrong.
 const BEHIND: f64 = 1.0;
 
-/// Shows this node and its cluster; exits with 3 if not all members are ready.
+/// Shows this node and its cluster; exits with 3 if a member is not ready or a seed does not answer.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor status\n  castor status --json --socket /run/castor/admin.sock\n\n\
     Columns: LAG s is the age in seconds of the oldest change that the other node has not acknowledged, BACKLOG the \
     number of such changes, CLOCK s the difference between its clock and this node's, INCARNATION a number that \
-    changes at every start of the node."
+    changes at every start of the node.\n\nIn the table of links, a row is what one node reaches: yes, NO, or ? if that node \
+    cannot be heard."
 )]
 pub(super) struct StatusArgs {
     #[command(flatten)]
@@ -50,6 +51,11 @@ pub(super) fn run(args: &StatusArgs) -> Done {
 
 /// The progress of a node that fills itself.
 fn filling(bootstrap: &Bootstrap) -> String {
+    if let Some(why) = bootstrap.explain_block() {
+        return format!(
+            "waits: {why}. If the other nodes are gone for good, run `castor start-alone`\n"
+        );
+    }
     let left = match bootstrap.seconds_left {
         Some(left) => format!("about {left:.1} s left"),
         None => "no estimate yet".to_owned(),
@@ -61,6 +67,63 @@ fn filling(bootstrap: &Bootstrap) -> String {
         bootstrap.entries,
         cell(bootstrap.seconds),
     )
+}
+
+/// What the node does not reach, and what follows from that.
+fn connectivity(status: &Status) -> String {
+    let mut out = String::new();
+    if let Some(state @ ("minority" | "isolated")) = status.connectivity.as_deref() {
+        out.push_str(&format!("connectivity: {state}\n"));
+    }
+    if status.state == "ready" && status.primary == Some(false) {
+        out.push_str("this node is the reverse proxy's last resort\n");
+    }
+    for seed in status.seeds.iter().flatten() {
+        out.push_str(&harmless(&format!("seed {}: {}", seed.seed, seed.detail)));
+        out.push('\n');
+    }
+    if status.mfa_quorum == Some(false) {
+        out.push_str("no MFA quorum: this node reaches no majority of factors.voters that vote\n");
+    }
+    out
+}
+
+/// Who reaches whom. Of many nodes, only the missing links are listed.
+fn links(status: &Status) -> String {
+    let matrix = status.matrix();
+    if status.reaches.is_none() || matrix.len() < 2 {
+        return String::new();
+    }
+    if matrix.len() > AT_A_GLANCE {
+        let lines = matrix.iter().filter_map(|(from, links)| {
+            let down = matrix
+                .iter()
+                .zip(links)
+                .filter(|(_, link)| **link == Link::Down);
+            let down: Vec<&str> = down.map(|((to, _), _)| *to).collect();
+            (!down.is_empty())
+                .then(|| harmless(&format!("{from} does not reach {}", down.join(", "))) + "\n")
+        });
+        return lines.collect();
+    }
+    let names = matrix.iter().map(|(node, _)| node.len());
+    let width = names.max().unwrap_or(0).max("LINKS".len());
+    let line = |first: &str, cells: Vec<&str>| {
+        let cells = [first].into_iter().chain(cells);
+        let cells: String = cells.map(|cell| format!("{cell:width$}  ")).collect();
+        harmless(cells.trim_end()) + "\n"
+    };
+    let word = |link: &Link| match link {
+        Link::Same => "-",
+        Link::Up => "yes",
+        Link::Down => "NO",
+        Link::Unknown => "?",
+    };
+    let head = line("LINKS", matrix.iter().map(|(node, _)| *node).collect());
+    let rows = matrix
+        .iter()
+        .map(|(from, links)| line(from, links.iter().map(word).collect()));
+    format!("\n{head}{}", rows.collect::<String>())
 }
 
 /// The build of the node, and the peers that have another one.
@@ -113,6 +176,7 @@ fn describe(status: &Status) -> String {
         cell(&status.incarnation),
     );
     out.push_str(&builds(status));
+    out.push_str(&connectivity(status));
     if let Some(Some(zone)) = &status.zone {
         out.push_str(&format!("zone: {zone}\n"));
     }
@@ -148,6 +212,7 @@ fn describe(status: &Status) -> String {
     }
     out.push_str(&tickets(status));
     out.push_str(&members(&status.members));
+    out.push_str(&links(status));
     out
 }
 
@@ -248,6 +313,16 @@ mod tests {
         let summary = "\n25 of 29 peers are ready and up to date\nbehind: cas20\ndead: cas14, cas28\nno link: cas3\n";
         assert!(shown.ends_with(summary), "{shown}");
         assert!(!of(9).contains("peers"));
+    }
+
+    #[test]
+    fn the_links_show_which_node_is_cut_off() {
+        let text = shown(&json!({
+            "node": "cas1", "members": [{"node": "cas3"}, {"node": "cas2"}],
+            "reaches": {"cas1": ["cas2"], "cas2": ["cas1"]},
+        }));
+        let links = "LINKS  cas1   cas2   cas3\ncas1   -      yes    NO\ncas2   yes    -      NO\ncas3   ?      ?      -\n";
+        assert!(text.ends_with(links), "{text}");
     }
 
     #[test]

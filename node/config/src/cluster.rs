@@ -34,8 +34,12 @@ section! {
         /// unset, only `castor keys rotate` changes it.
         rotate_keys_after: Option<Period> = "" in "1m"..="3650d", Shared;
         /// How long a starting node waits for seeds that do not answer. After that it serves
-        /// without them.
+        /// without them, unless a peer has refused it or `cluster.expect` is set.
         bootstrap_wait: Period = "5s" in "0s"..="10m", Restart;
+        /// Number of nodes that the cluster should have, for orchestrators such as Kubernetes. An
+        /// empty node is then ready only after it has synced from a ready node, or has met a
+        /// majority of this number. `castor start-alone` overrides that.
+        expect: Option<usize> = "" in "1"..="30", Restart;
         /// How long a stopping node may take to finish requests and to send its last changes to the
         /// others.
         drain_timeout: Period = "15s" in "1s"..="10m", Restart;

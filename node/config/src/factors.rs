@@ -23,6 +23,9 @@ section! {
         /// `private_key_jwt` was used before. Three are best, five are the most. The list must be the same on all
         /// nodes. Without it none of these is accepted, and no user's factors can change. A node without `cluster.advertise` has no others, and needs no list.
         voters: Vec<NodeName> = "", Reload;
+        /// Whether TOTP codes and passkeys are accepted [without the MFA quorum](../concepts/availability.md#the-mfa-quorum-is-lost).
+        /// During a partition a code may then be accepted once on each side, and a factor that was just removed may still work.
+        accept_without_quorum: bool = "false", Shared;
         /// Networks in which `factors.demanded_of` does not count. Behind a proxy, `http.trusted_proxies`
         /// must name it.
         exempt_networks: Vec<Cidr> = "", Shared;

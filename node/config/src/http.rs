@@ -12,6 +12,10 @@ section! {
         /// or a Unix socket. The socket has mode 0660 and the group of the service; the proxy's
         /// user must belong to that group.
         listen: Listen = "127.0.0.1:8443", Restart;
+        /// A second address for the same requests, for nginx. It is open only while the node is ready
+        /// and reaches the majority of the cluster. List it first in nginx, and `http.listen` as
+        /// `backup`: an isolated node is then [the last resort](../operating/nginx.md#why-it-is-so).
+        primary_listen: Option<Listen> = "", Restart;
         /// Path of the CAS endpoints and of the cookies. With `/`, browsers send the session cookie
         /// to every application on the same host, so Castor needs a host of its own.
         prefix: PathPrefix = "/cas", Restart;
@@ -84,6 +88,17 @@ impl Http {
                 ),
             ),
             (None, None) | (Some(_), Some(_)) => {}
+        }
+        match &self.primary_listen {
+            Some(primary) if *primary == self.listen => reader.note_key(
+                "http.primary_listen",
+                "is the same as http.listen; choose another port, such as 8446",
+            ),
+            Some(primary) if self.tls.certificate.is_none() && !primary.is_local() => reader.note_key(
+                "http.primary_listen",
+                &format!("{primary} would be plain text on the network; use the address of http.listen with another port"),
+            ),
+            _ => {}
         }
         if let Some(url) = &self.public_url
             && url.path() != self.prefix.0

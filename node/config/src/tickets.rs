@@ -8,7 +8,8 @@ section! {
     pub struct Tickets("tickets") {
         /// Largest number of sessions in the whole cluster. At the limit Castor refuses new
         /// sign-ins and keeps the existing sessions. The same limit applies to proxy-granting
-        /// tickets, which are counted separately.
+        /// tickets, which are counted separately. The memory limit of a node may
+        /// [allow fewer](../operating/capacity.md#the-memory-limit).
         max_sessions: usize = "2000000" in "100"..="100000000", Shared;
         /// Largest number of sessions of one person in the whole cluster; 0 means no limit.
         max_sessions_per_user: usize = "0" in "0"..="10000", Shared;

@@ -3,6 +3,9 @@
 //! Only loopback, Unix sockets and the addresses in `ops.allow` get an answer. Requests that change
 //! state or show sessions go to the administration socket instead.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -25,7 +28,12 @@ pub struct Health {
     handle: Handle,
     drain: Drain,
     degraded: Option<Degraded>,
+    /// When a load balancer last asked whether to prefer this node, in ticket time.
+    primary_asked_at: Arc<AtomicU64>,
 }
+
+/// Load balancers check at least this often, in milliseconds.
+const CHECK_INTERVAL_MAX_MS: u64 = 60_000;
 
 impl Health {
     /// Reports on the replica behind `handle`, which drains without a delay.
@@ -34,6 +42,7 @@ impl Health {
             drain: Drain::new(handle.clone(), None),
             handle,
             degraded: None,
+            primary_asked_at: Arc::default(),
         }
     }
 
@@ -56,6 +65,24 @@ impl Health {
         self.drain.readiness()
     }
 
+    /// Whether the reverse proxy should prefer this node: it is ready and reaches the majority.
+    pub fn is_primary(&self) -> bool {
+        self.readiness() == Readiness::Ready && self.handle.reachability().primary
+    }
+
+    fn check_primary(&self) -> Response {
+        self.primary_asked_at.store(self.handle.now(), Relaxed);
+        match self.is_primary() {
+            true => word(StatusCode::OK, "UP"),
+            false => word(StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE"),
+        }
+    }
+
+    /// Whether a load balancer checks [`Health::is_primary`].
+    pub fn is_primary_checked(&self) -> bool {
+        self.handle.now() < self.primary_asked_at.load(Relaxed) + CHECK_INTERVAL_MAX_MS
+    }
+
     /// Takes the node out of service and back.
     pub fn drain(&self) -> &Drain {
         &self.drain
@@ -76,6 +103,11 @@ impl Health {
             || self.handle.progress().borrow().bootstrapped
     }
 
+    /// Whether the node has taken requests since its start. It has started a moment before, when only documents are missing.
+    pub fn has_served(&self) -> bool {
+        self.has_started() && !self.handle.is_held_back()
+    }
+
     /// The endpoints for proxies on the CAS listener, below `prefix`; they answer with a single word.
     /// `/status` is the readiness, too, for proxies that were set up for Apereo CAS 5.
     pub fn probes(&self, prefix: &str) -> Router {
@@ -87,7 +119,9 @@ impl Health {
                 }
             }
         });
+        let primary = get(|State(health): State<Self>| async move { health.check_primary() });
         Router::new()
+            .route(&format!("{prefix}/actuator/health/primary"), primary)
             .route(
                 &format!("{prefix}/actuator/health/liveness"),
                 get(|| async { word(StatusCode::OK, "UP") }),
@@ -118,6 +152,7 @@ pub fn router(health: &Health, metrics: &Metrics, config: &Live, more: Router) -
     Router::new()
         .route("/live", get(|| async { word(StatusCode::OK, "live") }))
         .route("/ready", get(ready))
+        .route("/primary", get(primary))
         .route("/started", get(started))
         .route("/metrics", get(metrics_page))
         .route("/status", get(status))
@@ -155,6 +190,10 @@ async fn ready(State(ops): State<Ops>) -> Response {
         }
     };
     word(code, replica::word(now))
+}
+
+async fn primary(State(ops): State<Ops>) -> Response {
+    ops.health.check_primary()
 }
 
 async fn started(State(ops): State<Ops>) -> Response {

@@ -7,30 +7,33 @@ use std::io::{self, Write};
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Writes to standard error.
-#[derive(Clone, Copy, Debug)]
+use super::log_queue::LogQueue;
+
+/// Writes to the queue for standard error.
+#[derive(Clone, Debug)]
 pub struct Journal {
     /// Whether the journal reads it.
     connected: bool,
+    queue: LogQueue,
 }
 
 impl Journal {
     /// Finds out whether the journal reads standard error: systemd names the device and number of that stream.
     #[must_use]
-    pub fn find() -> Self {
+    pub fn find(queue: LogQueue) -> Self {
         let named = std::env::var("JOURNAL_STREAM").unwrap_or_default();
         let connected = rustix::fs::fstat(io::stderr())
             .is_ok_and(|stream| named == format!("{}:{}", stream.st_dev, stream.st_ino));
-        Self { connected }
+        Self { connected, queue }
     }
 }
 
 impl<'a> MakeWriter<'a> for Journal {
-    type Writer = Line<io::Stderr>;
+    type Writer = Line<&'a LogQueue>;
 
     fn make_writer(&'a self) -> Self::Writer {
         Line {
-            to: io::stderr(),
+            to: &self.queue,
             priority: "",
         }
     }
@@ -42,7 +45,7 @@ impl<'a> MakeWriter<'a> for Journal {
             ""
         };
         Line {
-            to: io::stderr(),
+            to: &self.queue,
             priority,
         }
     }
@@ -99,6 +102,10 @@ mod tests {
 
     #[test]
     fn without_the_journal_lines_stay_as_they_are() {
-        assert!(!Journal::find().connected, "tests do not run as a service");
+        let queue = LogQueue::start(io::sink()).unwrap();
+        assert!(
+            !Journal::find(queue).connected,
+            "tests do not run as a service"
+        );
     }
 }

@@ -16,6 +16,7 @@ pub mod journal;
 pub mod levels;
 pub mod lifecycle;
 mod log_fields;
+pub mod log_queue;
 pub mod logging;
 pub mod metrics;
 pub mod outbound;

@@ -17,6 +17,7 @@ use tracing_subscriber::{Layer, Registry, reload};
 use super::journal::Journal;
 use super::levels::{Levels, TooMany};
 use super::log_fields::JsonFields;
+use super::log_queue::LogQueue;
 use castor_config::Log;
 use castor_config::types::{LogFormat, LogLevel};
 
@@ -26,6 +27,9 @@ pub enum LoggingError {
     /// The process has a subscriber already.
     #[error("logging is set up already")]
     Twice,
+    /// The thread that writes the log does not start.
+    #[error("cannot start the log: {0}")]
+    Thread(#[from] std::io::Error),
     /// The level does not parse.
     #[error("log.level: {0}")]
     Level(String),
@@ -39,6 +43,7 @@ pub enum LoggingError {
 pub struct Logging {
     filter: reload::Handle<EnvFilter, Registry>,
     levels: Arc<Mutex<Levels>>,
+    queue: LogQueue,
 }
 
 /// Starts logging for the whole process.
@@ -48,7 +53,8 @@ pub struct Logging {
 /// When it was started before, or the level does not parse.
 pub fn start(config: &Log) -> Result<Logging, LoggingError> {
     let (filter, handle) = reload::Layer::new(filter(&config.level.0)?);
-    let lines = lines(config.format, Journal::find());
+    let queue = LogQueue::start(std::io::stderr())?;
+    let lines = lines(config.format, Journal::find(queue.clone()));
     tracing_subscriber::registry()
         .with(filter)
         .with(lines)
@@ -57,6 +63,7 @@ pub fn start(config: &Log) -> Result<Logging, LoggingError> {
     Ok(Logging {
         filter: handle,
         levels: Arc::new(Mutex::new(Levels::new(&config.level.0))),
+        queue,
     })
 }
 
@@ -82,6 +89,11 @@ where
 }
 
 impl Logging {
+    /// The lines that wait to be written.
+    pub fn queue(&self) -> &LogQueue {
+        &self.queue
+    }
+
     /// Writes lines of the configured `level` from now on. Temporary levels that operators have set stay as
     /// long as the configured level stays the same.
     ///

@@ -2,12 +2,15 @@
 //!
 //! The facts come from replication. No personal data.
 
-use castor_api::status::{Bootstrap, Member, Point, Status};
+use std::collections::BTreeMap;
+
+use castor_api::status::{Bootstrap, Member, Point, Seed, Status};
 use castor_proto::ids::WallMs;
 use castor_proto::ticket::TicketKind;
 use castor_proto::version::WireVersion;
+use castor_replication::driver::reach::Reach;
 use castor_replication::driver::{Handle, Readiness, state_of};
-use castor_replication::engine::{self, PeerStatus};
+use castor_replication::engine::{self, PeerStatus, Quorum};
 
 use super::metrics::{VERSION, build, revision};
 
@@ -46,7 +49,8 @@ fn describe(handle: &Handle, readiness: Readiness, status: &engine::Status) -> S
         .collect();
     let mut others = members.iter();
     let are_ready = others.all(|one| one.state == "ready" && one.link == Some(true));
-    let filling = &status.bootstrap;
+    let (filling, reachability) = (&status.bootstrap, &status.reachability);
+    let seeds = seeds(handle);
     Status {
         node: handle.node().to_string(),
         zone: Some(status.zone.as_ref().map(ToString::to_string)),
@@ -56,7 +60,14 @@ fn describe(handle: &Handle, readiness: Readiness, status: &engine::Status) -> S
         build: Some(build().to_owned()),
         wire: Some(status.wire.number()),
         state: word(readiness).to_owned(),
-        healthy: readiness == Readiness::Ready && are_ready,
+        healthy: readiness == Readiness::Ready && are_ready && seeds.is_empty(),
+        connectivity: Some(reachability.connectivity.as_str().to_owned()),
+        primary: Some(readiness == Readiness::Ready && reachability.primary),
+        seeds: Some(seeds),
+        reaches: Some(reaches(handle, status)),
+        mfa_quorum: (reachability.quorum != Quorum::NoVoters)
+            .then_some(reachability.quorum == Quorum::Present),
+        store_limit_bytes: Some(status.bytes_max),
         fenced: Some(status.fenced),
         upgrade: Some(status.upgrade.as_str().to_owned()),
         votes_on_codes_in_seconds: Some(status.votes_in_ms.map(|ms| ms.div_ceil(1000))),
@@ -73,10 +84,32 @@ fn describe(handle: &Handle, readiness: Readiness, status: &engine::Status) -> S
             shards_total: 256,
             seconds: seconds(filling.elapsed),
             seconds_left: filling.left.map(seconds),
+            blocked: filling.blocked.map(|why| why.as_str().to_owned()),
         }),
         members,
         ..Status::default()
     }
+}
+
+fn seeds(handle: &Handle) -> Vec<Seed> {
+    let seeds = handle.board().unreachable_seeds().into_iter();
+    let seeds = seeds.map(|it| Seed {
+        seed: it.seed,
+        problem: it.problem.reason().to_owned(),
+        detail: it.problem.to_string(),
+    });
+    seeds.collect()
+}
+
+/// The peers' links come by gossip. This node's own are more recent than its note.
+fn reaches(handle: &Handle, status: &engine::Status) -> BTreeMap<String, Vec<String>> {
+    let others = handle.notes().into_iter().filter_map(|(node, notes)| {
+        let links = Reach::find(&notes)?.links.into_keys();
+        Some((node.to_string(), links.collect()))
+    });
+    let own = status.peers.iter().filter(|peer| peer.reached);
+    let own = own.map(|peer| peer.node.to_string()).collect();
+    others.chain([(handle.node().to_string(), own)]).collect()
 }
 
 fn member(handle: &Handle, peer: &PeerStatus) -> Member {

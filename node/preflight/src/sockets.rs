@@ -25,6 +25,10 @@ pub(super) fn check(config: &Config) -> Result<(), Problem> {
         ("ops.help_desk_socket", help_desk),
         ("ops.listen", at(&config.ops.listen)),
         ("http.listen", at(&config.http.listen)),
+        (
+            "http.primary_listen",
+            config.http.primary_listen.as_ref().and_then(at),
+        ),
     ];
     for (key, path) in places {
         if let Some(path) = path {

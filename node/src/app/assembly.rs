@@ -9,6 +9,7 @@ use super::parts::{Base, Shared};
 use super::routers::Routers;
 use super::saml::Sources;
 use super::{AppError, absent, directories, documents, leavers, reloads};
+use castor_cluster::vote_recovery;
 use castor_config::clock;
 use castor_ops::reload::Reloader;
 use castor_preflight::Checked;
@@ -51,9 +52,11 @@ impl Assembly {
             routers,
             reloader,
         } = self;
-        if let Some(questions) = &shared.questions {
+        let votes = shared.questions.clone().map(|questions| {
+            vote_recovery::answer(&questions, &shared.handle);
             questions.open();
-        }
+            tokio::spawn(vote_recovery::follow(questions, shared.handle.clone()))
+        });
         let (handle, operators) = (&shared.handle, &routers.operators);
         let changes = shared.people.directories.changes();
         let troubles = directories::Troubles::new(&shared.metrics.degraded);
@@ -94,6 +97,7 @@ impl Assembly {
         documents
             .chain(others)
             .chain(peaks)
+            .chain(votes)
             .chain([advice])
             .collect()
     }

@@ -11,11 +11,14 @@ mod help_desk;
 mod leavers;
 pub mod lists;
 pub mod parts;
+mod peer_addresses;
 pub mod people;
+mod primary_port;
 mod reloads;
 pub mod replica;
 pub mod routers;
 mod saml;
+mod store_limit;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +45,9 @@ use castor_sso::slo::Slo;
 use assembly::Assembly;
 use castor_preflight::Checked;
 use parts::Base;
+use primary_port::{PrimaryPort, PrimaryTask};
 use replica::Replica;
-use routers::{closing, open_audit};
+use routers::{closing, open_audit, turns_away};
 
 /// Time for peers after the drain. Connections get the same, or what is left of the drain if that is longer.
 const LAST_GRACE: Duration = Duration::from_secs(3);
@@ -98,6 +102,7 @@ pub struct App {
     recorder: Option<Recorder>,
     tasks: Vec<JoinHandle<()>>,
     http: Running,
+    primary: Option<PrimaryTask>,
     ops: Running,
     admin: Running,
     help_desk: Option<Running>,
@@ -122,7 +127,7 @@ impl App {
         rng: Rng,
     ) -> Result<Self, AppError> {
         let config = checked.loaded.config.clone();
-        let metrics = Metrics::new(CURRENT.number()).map_err(AppError::metrics)?;
+        let metrics = new_metrics(logging.as_ref()).map_err(AppError::metrics)?;
         // Before the node contacts its peers.
         let [http, ops, admin] = bind_all(&checked)?;
         let help_desk = help_desk::bind(&config.ops)?;
@@ -149,7 +154,8 @@ impl App {
         let changes = Changes::watch(&assembly.reloader, assembly.shared.live.shares());
         let counts = ServerMetrics::register(assembly.shared.metrics.registry());
         let counts = counts.map_err(AppError::metrics)?;
-        let tasks = assembly.start_tasks(&checked);
+        let mut tasks = assembly.start_tasks(&checked);
+        tasks.push(replica.remember_peers(&config));
         let Assembly {
             shared,
             routers,
@@ -160,13 +166,17 @@ impl App {
             limits,
             tls,
             closing: closing(&routers.health),
+            turns_away: Some(turns_away(&routers.health, &shared.live)),
             metrics: counts.clone(),
         };
         let (limits, few) = limits(&config.http);
         log_places(http.listen(), ops.listen(), &replica);
+        let for_users = options("http", limits, shared.tls);
+        let primary = PrimaryPort::configure(&config, &routers, &for_users, &shared.metrics);
         Ok(Self {
             tasks,
-            http: server::run(http, routers.http, options("http", limits, shared.tls)),
+            primary: primary.map(PrimaryPort::start),
+            http: server::run(http, routers.http, for_users),
             ops: server::run(ops, routers.ops, options("ops", few, None)),
             admin: server::run(admin, routers.admin, options("admin", few, None)),
             help_desk: help_desk.map(|listener| {
@@ -257,7 +267,13 @@ impl App {
         self.tasks.iter().for_each(JoinHandle::abort);
         // Accepted requests still get an answer: on a busy machine a sign-in waits for its password check.
         let left = limit.saturating_sub(began.elapsed());
-        self.http.stop(left.max(LAST_GRACE)).await;
+        let grace = left.max(LAST_GRACE);
+        let primary = async {
+            if let Some(primary) = self.primary {
+                primary.stop(grace).await;
+            }
+        };
+        tokio::join!(self.http.stop(grace), primary);
         self.sso.finish(LAST_GRACE).await;
         // Both tell somebody outside, and neither needs the other.
         let mails = async {
@@ -283,6 +299,15 @@ impl App {
         self.audit.flush(Duration::from_secs(2));
         tracing::info!("stopped");
     }
+}
+
+fn new_metrics(logging: Option<&Logging>) -> prometheus::Result<Metrics> {
+    let metrics = Metrics::new(CURRENT.number())?;
+    if let Some(logging) = logging {
+        let dropped = logging.queue().dropped().clone();
+        metrics.registry().register(Box::new(dropped))?;
+    }
+    Ok(metrics)
 }
 
 /// Binds the listeners for people, for monitoring and for operators.
@@ -341,6 +366,10 @@ async fn tell_progress(handle: Handle) {
             _ = ticks.tick() => {
                 if let Ok(status) = handle.status().await {
                     let bootstrap = status.bootstrap;
+                    if bootstrap.blocked.is_some() {
+                        lifecycle::tell_status("waiting for its peers: see castor status");
+                        continue;
+                    }
                     lifecycle::tell_status(&format!(
                         "filling: {} of 256 parts, {} tickets",
                         bootstrap.shards, bootstrap.entries

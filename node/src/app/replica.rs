@@ -10,8 +10,9 @@ use castor_replication::driver::{
 };
 use castor_replication::engine::{self, Tuning};
 use prometheus::Registry;
+use tokio::task::JoinHandle;
 
-use super::AppError;
+use super::{AppError, peer_addresses, store_limit};
 use castor_config::Config;
 use castor_config::types::{HostPort, Snapshot};
 use castor_preflight::Checked;
@@ -32,11 +33,18 @@ impl Replica {
         first_start: bool,
     ) -> Result<Self, AppError> {
         let advertise = advertised(&checked.loaded.config).await?;
-        let (net, mut parts) = plan(checked, advertise, registry)?;
+        let (mut net, mut parts) = plan(checked, advertise, registry)?;
+        // A node without seeds is meant to be alone, such as a copy for tests.
+        if !net.seeds.is_empty() {
+            net.last_addresses =
+                peer_addresses::read(&peer_addresses::path(&checked.loaded.config));
+        }
+        let bytes_max = store_limit::find(&checked.loaded.config);
         let tune = parts.tune;
         parts.tune = Box::new(move |engine| {
             tune(engine);
             engine.first_start = first_start;
+            engine.bytes_max = bytes_max;
         });
         let started = Cluster::run(net, Arc::clone(&checked.identity), parts).await;
         started.map(Self).map_err(|error| refused(&error))
@@ -53,6 +61,12 @@ impl Replica {
     /// The place for a renewed certificate.
     pub(super) fn present(&self) -> Arc<Present> {
         Arc::clone(self.0.present())
+    }
+
+    /// Starts the task that stores the addresses of the peers.
+    pub(super) fn remember_peers(&self, config: &Config) -> JoinHandle<()> {
+        let path = peer_addresses::path(config);
+        tokio::spawn(peer_addresses::follow(path, self.present()))
     }
 
     /// Tells the peers that the node leaves, and stops; waits at most `within`.
@@ -128,6 +142,7 @@ fn tuned(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) + Send> {
         engine.bootstrap_wait = micros(cluster.bootstrap_wait.0);
         engine.drain_timeout = micros(cluster.drain_timeout.0);
         engine.forget_after = micros(cluster.forget_after.0);
+        engine.expect = cluster.expect.unwrap_or(0);
         engine.hold = hold;
         engine.longest_life_ms = 0;
         engine.tune(tuning);

@@ -12,7 +12,7 @@ use super::parts::Shared;
 use crate::routes;
 use castor_authn::{Chain, Throttle};
 use castor_config::clock::{self, Clock};
-use castor_config::{Config, Listen};
+use castor_config::{Config, Listen, Live};
 use castor_operators::account::Account;
 use castor_operators::actuator::{self, Actuator};
 use castor_operators::admin::{self, Access, Admin, DemoFill, RunSamlTrial, SamlReport};
@@ -26,6 +26,7 @@ use castor_preflight::problem::may_pass;
 use castor_services::Registry;
 use castor_sso::factors::Factors;
 use castor_sso::mail::{self, Mail};
+use castor_sso::sign_in::hand_back::HandBack;
 use castor_sso::sign_in::under_way::UnderWay;
 use castor_sso::sign_in::{self, Sso};
 
@@ -86,14 +87,14 @@ impl Routers {
             outbound: outbound.clone(),
             slo: slo.clone(),
             under_way: UnderWay::register(registry).map_err(AppError::metrics)?,
+            hand_back: HandBack::register(registry).map_err(AppError::metrics)?,
         });
         let sso = with_protocols(sso.with_factors(factors.clone()), shared);
         let requests = RequestMetrics::register(registry).map_err(AppError::metrics)?;
-        let health = Health::new(handle.clone())
-            .with_degraded(metrics.degraded.clone())
-            .with_drain_delay(live.clone());
+        let health = build_health(shared);
         let prefix = &config.http.prefix.0;
-        let probes = health.probes(prefix).merge(shared.doctor.route(prefix));
+        let doctor = shared.doctor.route(prefix, &health);
+        let probes = health.probes(prefix).merge(doctor);
         let admin = operators(config, shared, throttle, &sso.services)
             .with_health(health.clone())
             .with_factors(factors)
@@ -126,6 +127,12 @@ impl Routers {
             health,
         })
     }
+}
+
+fn build_health(shared: &Shared) -> Health {
+    Health::new(shared.handle.clone())
+        .with_degraded(shared.metrics.degraded.clone())
+        .with_drain_delay(shared.live.clone())
 }
 
 /// Lets applications of each protocol use the login page, and remembers what people allow them.
@@ -232,6 +239,25 @@ fn demo_fill(config: &Config) -> Option<DemoFill> {
 pub fn closing(health: &Health) -> Arc<dyn Fn() -> bool + Send + Sync> {
     let health = health.clone();
     Arc::new(move || health.readiness() == Readiness::Draining)
+}
+
+/// Whether a connection is closed before its TLS handshake: that of a reverse proxy is, until the node has started.
+/// The proxy then takes even a POST to another node. Probes from other addresses still get an answer.
+pub(super) fn turns_away(
+    health: &Health,
+    live: &Live,
+) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
+    let (health, live) = (health.clone(), live.clone());
+    Arc::new(move |ip| {
+        let is_proxy = || {
+            live.load()
+                .http
+                .trusted_proxies
+                .iter()
+                .any(|range| range.contains(ip))
+        };
+        !health.has_served() && is_proxy()
+    })
 }
 
 /// Opens the audit record; `http` is the address where people and applications are served.

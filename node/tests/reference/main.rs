@@ -116,7 +116,7 @@ fn every_endpoint_for_operators_is_documented() {
         &paths(section(&page, "\n## State of the node")),
     );
 
-    let admin = ["mod", "owners", "upstreams"]
+    let admin = ["mod", "outage", "owners", "upstreams"]
         .map(|file| read(&format!("node/operators/src/admin/{file}.rs")));
     let admin = admin.concat();
     let served = owned(between(&admin, "\"/admin/v1", "\""));

@@ -8,20 +8,30 @@ use std::sync::Arc;
 
 use castor_proto::fields::Fields;
 use castor_proto::ids::{ClaimId, Incarnation, Member, NodeName, WallMs};
-use castor_proto::message::Refusal;
+use castor_proto::limits::VIEW_MAX;
+use castor_proto::message::{Ask, Refusal};
 use castor_proto::ticket::{
-    IdKeys, IdParts, Payload, TicketBody, TicketId, TicketKind, Tst, random_part,
+    IdKeys, IdParts, Payload, TicketBody, TicketId, TicketKey, TicketKind, Tst, random_part,
 };
 
-use super::singles::{Code, Held, Once, Single, Value};
+use super::singles::{Code, Held, Once, Single, Value, is_after};
 use super::{ClaimOutcome, Engine, Reply, Tuning};
 
 /// What stands before the digest in the ticket of a value. That of a code has only the digest.
 const VALUE: &str = "value ";
 
+/// Who decides about a code or value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Deciders {
+    /// The configured voters.
+    Voters,
+    /// These processes (rule 42). It is used once among all claims that name the same ones.
+    Members(Vec<Member>),
+}
+
 impl Once {
     /// When it begins and ends: dates.
-    fn span(self, step_ms: u64) -> (WallMs, WallMs) {
+    pub(super) fn span(self, step_ms: u64) -> (WallMs, WallMs) {
         match self {
             Self::Code(code) => {
                 let begins = code.step.saturating_mul(step_ms);
@@ -61,8 +71,14 @@ impl Once {
 
 impl Engine {
     /// Tries to use a code or a value. Without a list of voters, or before they can decide, there is no quorum.
-    pub(super) fn use_once(&mut self, command: u64, once: Once, claim: ClaimId) {
-        match self.ticket_of(once) {
+    pub(super) fn use_once(
+        &mut self,
+        command: u64,
+        once: Once,
+        deciders: &Deciders,
+        claim: ClaimId,
+    ) {
+        match self.ticket_of(once, deciders) {
             Some(held) if self.hold(&held) => {
                 self.claim(command, held.key, Vec::new(), false, claim);
             }
@@ -71,7 +87,7 @@ impl Engine {
     }
 
     /// The id has everything that two nodes must agree on before their votes may be counted together.
-    fn id_of(&self, once: Once) -> TicketId {
+    fn id_of(&self, once: Once, view: &[Member]) -> TicketId {
         let key = &self.config.digest_key;
         let mut hasher = blake3::Hasher::new_keyed(key);
         let sequence = match once {
@@ -89,11 +105,14 @@ impl Engine {
                 value.since / self.config.step_ms
             }
         };
-        for name in &self.config.voters {
-            hasher.update(name.as_str().as_bytes()).update(b"/");
+        for member in view {
+            hasher.update(member.node.as_str().as_bytes()).update(b"/");
+            if member.incarnation != Incarnation::ANY {
+                hasher.update(&member.incarnation.0);
+            }
         }
         let mut digest = hasher.finalize_xof();
-        let nodes: Vec<&NodeName> = self.config.voters.iter().collect();
+        let nodes: Vec<&NodeName> = view.iter().map(|member| &member.node).collect();
         let parts = IdParts {
             kind: TicketKind::Tst,
             sequence,
@@ -110,21 +129,30 @@ impl Engine {
         )
     }
 
-    /// The ticket of a code or value. Its bytes are the same on every node and name the voters without their incarnations. In
-    /// its body this node has put those that it knows, and the end in ticket time.
-    fn ticket_of(&self, once: Once) -> Option<Held> {
-        let (begins, ends) = once.span(self.config.step_ms);
+    /// The view in the bytes of a ticket. Voters are named without their incarnations.
+    fn view_of(&self, deciders: &Deciders) -> Vec<Member> {
         let named = |node: &NodeName| Member {
             node: node.clone(),
             incarnation: Incarnation::ANY,
         };
+        match deciders {
+            Deciders::Voters => self.config.voters.iter().map(named).collect(),
+            Deciders::Members(members) => members.clone(),
+        }
+    }
+
+    /// The ticket of a code or value. Its bytes are the same on every node. In its body this node has put the
+    /// incarnations of the voters that it knows, and the end in ticket time.
+    fn ticket_of(&self, once: Once, deciders: &Deciders) -> Option<Held> {
+        let (begins, ends) = once.span(self.config.step_ms);
+        let view = Some(self.view_of(deciders)).filter(|view| view.len() <= VIEW_MAX)?;
         let mut held = Held::encode(TicketBody {
-            id: self.id_of(once),
+            id: self.id_of(once, &view),
             created: begins,
             hard_expiry: ends,
             idle_ms: 0,
             ancestors: Vec::new(),
-            view: self.config.voters.iter().map(named).collect(),
+            view,
             key_id: 0,
             payload: Payload::Tst(Tst {
                 subject: once.subject(),
@@ -132,10 +160,14 @@ impl Engine {
             }),
             fields: Fields::default(),
         })?;
+        held.by_voters = *deciders == Deciders::Voters;
+        if held.by_voters != held.body.is_of_code() {
+            return None;
+        }
         let body = Arc::make_mut(&mut held.body);
         let ahead_ms = self.dates.dating().ahead_ms;
         body.hard_expiry = ends.saturating_add_signed(-ahead_ms);
-        for member in &mut body.view {
+        for member in body.view.iter_mut().filter(|_| held.by_voters) {
             if member.node == self.config.me.node {
                 member.clone_from(&self.config.me);
             } else if let Some(peer) = self.peers.get(&member.node) {
@@ -149,11 +181,11 @@ impl Engine {
     /// The ticket of the code or value that a peer asks about, as this node makes it. With another list of voters that is
     /// another ticket. Then the peer's stays as it is, with nobody in its view.
     pub(super) fn as_own(&self, held: Held) -> Held {
-        if !held.body.is_of_code() {
-            return held;
-        }
         let once = Once::read(&held.body, self.config.step_ms);
-        let own = once.and_then(|once| self.ticket_of(once));
+        let own = once.and_then(|once| match held.body.is_of_code() {
+            true => self.ticket_of(once, &Deciders::Voters),
+            false => self.ticket_of(once, &Deciders::Members(held.body.view.clone())),
+        });
         own.filter(|own| own.key == held.key).unwrap_or(held)
     }
 
@@ -162,7 +194,9 @@ impl Engine {
         let before = self.config.voters.clone();
         self.config.tune(tuning);
         if self.config.voters != before {
-            self.singles.forget_codes(self.latest_step(self.own()));
+            self.votes.forget(self.latest_step(self.own()));
+            self.votes.forget_lists();
+            self.note_horizons();
         }
     }
 
@@ -170,7 +204,7 @@ impl Engine {
     /// ahead by a step read until this one began, and its date may have differed.
     pub(super) fn forget_codes(&mut self) {
         if !self.config.first_start {
-            self.singles.forget_codes(self.latest_step(self.began));
+            self.votes.forget(self.latest_step(self.began));
         }
     }
 
@@ -184,17 +218,21 @@ impl Engine {
         moment.saturating_add_signed(self.dates.dating().ahead_ms)
     }
 
-    fn date(&self) -> WallMs {
+    pub(super) fn date(&self) -> WallMs {
         self.date_of(self.own())
     }
 
     /// How long this node does not vote on the present code yet, in milliseconds; `None` if it never votes.
     pub(super) fn votes_in_ms(&self) -> Option<u64> {
         let is_voter = self.config.voters.contains(&self.config.me.node);
+        let present = self.date() / self.config.step_ms;
+        let limits = [self.horizon(), self.singles.deleted_votes().0];
+        let limit = limits
+            .into_iter()
+            .filter(|it| !is_after(present, *it))
+            .max();
         let first = match self.dates.are_backed() {
-            true => self
-                .singles
-                .first_known_step(self.date() / self.config.step_ms),
+            true => limit.map_or(present, |limit| limit.saturating_add(1)),
             // From the moment when they are.
             false => self.latest_step(self.own()) + 1,
         };
@@ -202,21 +240,22 @@ impl Engine {
         is_voter.then(|| begins.saturating_sub(self.date()))
     }
 
-    /// Why this node does not vote on a code or value (rule 23).
-    pub(super) fn once_refusal(&self, once: Once) -> Option<Refusal> {
+    /// Why this node does not vote on the ticket of a code or value (rules 23, 41 and 42).
+    pub(super) fn once_refusal(&self, held: &Held, ask: &Ask) -> Option<Refusal> {
+        let once = held.once?;
         let (date, tolerance_ms) = (self.date(), self.config.tolerance_ms);
         let (begins, ends) = once.span(self.config.step_ms);
         let step = begins / self.config.step_ms;
         let latest = (date + tolerance_ms) / self.config.step_ms + 1;
         let has_date = self.clock.is_sound() && self.dates.are_backed();
-        let votes = has_date && step <= latest;
-        if !(votes && self.singles.remembers_codes(step)) {
+        // A ticket that names this process cannot have a vote of an earlier one.
+        let knows_votes = !held.by_voters || (has_date && self.votes.covers(step));
+        let is_deleted = matches!(once, Once::Code(_)) && !self.singles.remembers_codes(step);
+        if !knows_votes || step > latest || is_deleted {
             return Some(Refusal::NotInView);
         }
         // The ticket may have been made when this node had another date.
-        if date >= ends.saturating_add(tolerance_ms) {
-            return Some(Refusal::Expired);
-        }
+        let has_ended = date >= ends.saturating_add(tolerance_ms);
         let is_over = match once {
             Once::Code(code) => (1..=2).any(|later| self.is_used(code, later)),
             Once::Value(value) => {
@@ -224,14 +263,36 @@ impl Engine {
                 life_ms > Value::LIFE_MAX_MS || !self.singles.remembers_value(value.until)
             }
         };
-        is_over.then_some(Refusal::Expired)
+        let is_used_otherwise = self.is_marked(once, Some(held.key))
+            || (!held.by_voters && self.is_used_by_voters(once));
+        if has_ended || is_over || is_used_otherwise {
+            return Some(Refusal::Expired);
+        }
+        let is_reopened = held.by_voters && self.votes.was_recovered(step);
+        (is_reopened && matches!(ask, Ask::Open(_))).then_some(Refusal::Preempted)
     }
 
     /// Whether a code of the same credential has been used that is so many steps later.
     fn is_used(&self, code: Code, later: u64) -> bool {
         let step = code.step.saturating_add(later);
         let code = Once::Code(Code { step, ..code });
-        let single = self.singles.get(&self.id_of(code).key());
-        single.is_some_and(Single::is_used)
+        self.is_used_by_voters(code) || self.is_marked(code, None)
+    }
+
+    fn is_used_by_voters(&self, once: Once) -> bool {
+        let id = self.id_of(once, &self.view_of(&Deciders::Voters));
+        self.singles.get(&id.key()).is_some_and(Single::is_used)
+    }
+
+    /// A node that has accepted a claim without the voters refuses the same code with other deciders (rule 42).
+    pub(super) fn mark_if_used(&mut self, key: &TicketKey) {
+        let used = self.singles.get(key).filter(|single| single.is_used());
+        let held = used.and_then(|single| single.body.as_ref());
+        if let Some(once) = held
+            .filter(|held| !held.by_voters)
+            .and_then(|held| held.once)
+        {
+            self.mark(once, Some(*key));
+        }
     }
 }

@@ -59,6 +59,10 @@ pub struct Config {
     pub longest_life_ms: u64,
     /// How long an empty node waits for seeds that do not answer (rule 20). Default 5 s.
     pub bootstrap_wait: Micros,
+    /// An empty node starts a cluster only with a majority of so many nodes (rule 40). Default 0.
+    pub expect: usize,
+    /// Whether this process has served before, or an operator has said that the other nodes are gone. Default false.
+    pub may_start_alone: bool,
     /// Whether a node that finds nobody to fill itself from waits for [`Command::Restore`](super::Command::Restore) before
     /// it starts. Default no.
     pub hold: bool,
@@ -88,7 +92,8 @@ pub struct Config {
     /// Most live sessions, and separately most live proxy-granting tickets. Beyond it, or when there are as
     /// many tombstones, new ones of that kind are refused. Default 5,000,000.
     pub entries_max: usize,
-    /// Most bytes of all tickets together, as estimated. Beyond it new ones are refused. Default [`BYTES_MAX`].
+    /// Most bytes of all tickets together, as estimated. Beyond the lowest value in the cluster, new sessions
+    /// are refused. Default [`BYTES_MAX`].
     pub bytes_max: u64,
     /// Most service and proxy tickets. Default 1,000,000.
     pub singles_max: usize,
@@ -149,6 +154,8 @@ impl Config {
             tell_expired: false,
             longest_life_ms: 90 * 86_400_000,
             bootstrap_wait: 5_000 * MS,
+            expect: 0,
+            may_start_alone: false,
             hold: false,
             drain_timeout: 15_000 * MS,
             quiet: 10_000 * MS,

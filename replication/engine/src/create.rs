@@ -92,7 +92,7 @@ impl Engine {
             return Err(Denied::NotReady);
         }
         let kind = new.payload.kind();
-        if self.is_crowded(kind) || self.is_heavy() {
+        if self.is_crowded(kind) || self.store_bytes() >= self.bytes_max() {
             return Err(Denied::Full);
         }
         self.store.may_write(&new.fields)?;
@@ -129,8 +129,20 @@ impl Engine {
         gauges.tickets(kind) >= most || gauges.held(kind) >= most.saturating_mul(2)
     }
 
-    /// Whether the tickets take as much memory as allowed.
-    pub(super) fn is_heavy(&self) -> bool {
-        u64::try_from(self.store.gauges().bytes()).is_ok_and(|bytes| bytes >= self.config.bytes_max)
+    pub(super) fn store_bytes(&self) -> u64 {
+        u64::try_from(self.store.gauges().bytes()).unwrap_or(0)
+    }
+
+    /// The size of the store at which new sessions are refused. Every node holds all sessions, so the node with the
+    /// least memory sets it.
+    pub(super) fn bytes_max(&self) -> u64 {
+        let limits = self.notices.values().map(|notice| notice.bytes_max);
+        limits.fold(self.config.bytes_max, u64::min)
+    }
+
+    /// Whether service tickets are refused, too. They get a quarter more, so that SSO goes on in a full cluster.
+    pub(super) fn is_over_memory_limit(&self) -> bool {
+        let limit = self.bytes_max();
+        self.store_bytes() >= limit.saturating_add(limit / 4)
     }
 }

@@ -62,7 +62,8 @@ impl Engine {
         self.timers.set(self.now.mono + STEP, Timer::Drain);
     }
 
-    /// Whether no open ticket names this incarnation, and every living peer has the whole stream.
+    /// Whether no open ticket names this incarnation, and every living peer has the whole stream and its report of
+    /// votes.
     fn is_drained(&self) -> bool {
         // After a pause no peer seems to be alive until it has answered again.
         if !self.fill.is_done() {
@@ -78,6 +79,7 @@ impl Engine {
             return true;
         }
         live.all(|peer| peer.out.acked >= head)
+            && !self.owes_report()
             && !self.singles.outstanding(&self.config.me, self.own())
     }
 }

@@ -14,7 +14,7 @@ use castor_proto::ticket::TicketKey;
 use super::config::Micros;
 use super::peers::{Gossip, Peer};
 use super::timers::Timer;
-use super::{BootstrapStatus, Engine, Event, MS, donate, stats};
+use super::{BootstrapStatus, Engine, Event, MS, StartBlocked, donate, stats};
 
 /// How often the state of filling is checked.
 const STEP: Micros = 20 * MS;
@@ -79,7 +79,7 @@ pub(super) struct Fill {
     /// Since when the node waits for others: the start, the latest pause, or the loss of the last donor.
     since: Micros,
     finished: Option<Micros>,
-    silent_seeds: usize,
+    blocked: Option<StartBlocked>,
     /// Whether it had a donor and has none any more.
     lost: bool,
     heard_gossip: bool,
@@ -100,12 +100,12 @@ pub(super) struct Fill {
 }
 
 impl Fill {
-    pub(super) fn new(started: Micros, silent_seeds: usize, held: bool) -> Self {
+    pub(super) fn new(started: Micros, held: bool) -> Self {
         Self {
             started,
             since: started,
             finished: None,
-            silent_seeds,
+            blocked: None,
             lost: false,
             heard_gossip: false,
             held,
@@ -143,6 +143,7 @@ impl Fill {
             elapsed: self.finished.unwrap_or(now).saturating_sub(self.started),
             left,
             done: self.is_done(),
+            blocked: self.blocked,
         }
     }
 }
@@ -150,12 +151,7 @@ impl Fill {
 impl Engine {
     /// Its configuration names nodes that have never answered: they may be on the far side of a cut.
     pub(super) fn is_cut_off(&self) -> bool {
-        self.fill.silent_seeds > 0
-    }
-
-    pub(super) fn fill_seeds(&mut self, silent: usize) {
-        self.fill.silent_seeds = silent;
-        self.fill_changed();
+        self.seeds.silent > 0
     }
 
     /// The process was stopped for a while, and the other nodes went on. It must have what it missed before
@@ -202,7 +198,7 @@ impl Engine {
         let unheard = |peer: &Peer| {
             (peer.link || peer.gossip == Gossip::Alive) && !(peer.link && peer.inbound.started)
         };
-        self.fill.silent_seeds > 0 || !self.fill.heard_gossip || self.peers.iter().any(unheard)
+        self.is_cut_off() || !self.fill.heard_gossip || self.peers.iter().any(unheard)
     }
 
     /// Something about the peers has changed, so check the state now.
@@ -222,7 +218,8 @@ impl Engine {
 
     /// Reports the progress once a second.
     fn fill_tells(&mut self) {
-        if !self.fill.is_done() && self.now.mono >= self.fill.next_word {
+        let is_working = !self.fill.is_done() && self.fill.blocked.is_none();
+        if is_working && self.now.mono >= self.fill.next_word {
             self.fill.next_word = self.now.mono + WORD;
             let status = self.fill.status(self.now.mono);
             self.event(Event::Filling(status));
@@ -329,6 +326,7 @@ impl Engine {
                 return;
             }
             self.fill.lost = false;
+            self.fill.blocked = None;
             self.fill.stage = Stage::Subscribing {
                 since: self.now.mono,
             };
@@ -349,8 +347,17 @@ impl Engine {
         let timed = |peer: &Peer| self.clock.offset(&peer.member.node).is_some();
         let unclear = |peer: &Peer| peer.link && (peer.phase.is_none() || !timed(peer));
         let unclear = self.peers.iter().any(unclear);
-        let nobody = self.fill.silent_seeds == 0 && !unclear && !self.fill.lost;
-        if self.has_waited() || nobody {
+        let nobody = !self.is_cut_off() && !unclear && !self.fill.lost;
+        let is_late = self.has_waited() && (self.fill.again.is_some() || !self.awaits_dns());
+        if is_late || nobody {
+            let blocked = self.start_blocked();
+            let is_news = std::mem::replace(&mut self.fill.blocked, blocked) != blocked;
+            if let Some(why) = blocked {
+                if is_news {
+                    self.event(Event::StartBlocked(why));
+                }
+                return;
+            }
             let holders: Vec<Member> = self
                 .peers
                 .iter()
@@ -551,11 +558,13 @@ impl Engine {
         self.fill.fed = BTreeMap::new();
         self.fill.again = None;
         self.fill.finished = Some(self.now.mono);
+        self.config.may_start_alone = true;
         let status = self.fill.status(self.now.mono);
         self.event(Event::Bootstrapped(status));
         if !self.is_draining() {
             self.set_phase(Phase::Ready);
         }
+        self.watch_reachability();
         // Brings what streams left out before it was clear that any node had tickets.
         self.repair_after_break();
     }

@@ -17,6 +17,7 @@ pub(super) struct FindOp {
     known: bool,
     /// Whether a node that is believed alive could not be asked, or did not answer.
     incomplete: bool,
+    absent: usize,
 }
 
 impl Engine {
@@ -33,15 +34,15 @@ impl Engine {
                 .peers
                 .iter()
                 .any(|peer| peer.is_owed() && !peer.is_reachable());
+        let absent = self.count_absent();
         if waiting.is_empty() {
             let known = self.store.has_body(&key);
-            return self.reply(
-                command,
-                Reply::Found {
-                    known,
-                    complete: !incomplete,
-                },
-            );
+            let found = Reply::Found {
+                known,
+                complete: !incomplete,
+                absent,
+            };
+            return self.reply(command, found);
         }
         let number = self.numbers.next();
         for member in &waiting {
@@ -59,6 +60,7 @@ impl Engine {
             everyone,
             known: false,
             incomplete,
+            absent,
         };
         self.finds.put(number, op);
         self.timers.set(self.now.mono + bound, Timer::Find(number));
@@ -109,6 +111,7 @@ impl Engine {
         let found = Reply::Found {
             known: op.known,
             complete: !op.incomplete,
+            absent: op.absent,
         };
         self.reply(op.command, found);
     }
@@ -137,6 +140,7 @@ impl Engine {
             Reply::Found {
                 known: op.known,
                 complete: false,
+                absent: op.absent,
             },
         );
     }

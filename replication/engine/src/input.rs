@@ -8,10 +8,13 @@ use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{Payload, TicketId, TicketKey, TicketKind};
 use castor_proto::version::WireVersion;
 
+use super::codes::Deciders;
 use super::config::{Micros, Tuning};
 use super::dates::HostClock;
+use super::reachability::{Notice, Seeds};
 use super::singles::Once;
 use super::upgrade::Upgrade;
+use super::vote_recovery::VoteReport;
 
 /// The time of one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,9 +97,17 @@ pub enum Command {
     UseOnce {
         /// Which one.
         once: Once,
+        /// Who decides.
+        deciders: Deciders,
         /// The id of the attempt.
         claim: ClaimId,
     },
+    /// Make the report for a voter that has restarted (rule 41).
+    ReportVotes(NodeName),
+    /// Take the report of another voter.
+    RecoverVotes(NodeName, Box<VoteReport>),
+    /// An operator allows this node to become ready without its peers (rule 40).
+    StartAlone,
     /// Tell the body of a service or proxy ticket, if this node still has it. Asks nobody, and consumes nothing.
     Recall(TicketKey),
     /// Tell which refresh token an application gets for the one that it shows (rule 37). If it was replaced long ago, its grant
@@ -162,6 +173,27 @@ pub enum Command {
     Status,
 }
 
+impl Command {
+    /// Whether it is refused while too many operations are running. Failed logins must be counted even then.
+    pub(super) fn takes_operation(&self) -> bool {
+        !matches!(
+            self,
+            Self::Status
+                | Self::Recall(_)
+                | Self::Drain
+                | Self::Resume
+                | Self::Remove(_)
+                | Self::FinishUpgrade
+                | Self::Restore { .. }
+                | Self::Failed(_)
+                | Self::Forgive(_)
+                | Self::ReportVotes(_)
+                | Self::RecoverVotes(..)
+                | Self::StartAlone
+        )
+    }
+}
+
 /// A member as gossip sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipMember {
@@ -198,8 +230,10 @@ pub enum Input {
     Gossip(Vec<GossipMember>),
     /// Another node says that its operator has removed this member.
     Removed(Member),
-    /// How many configured seeds have not answered yet.
-    SilentSeeds(usize),
+    /// News about the configured seeds.
+    Seeds(Seeds),
+    /// The notices of all peers that gossip believes alive.
+    Notices(Vec<(NodeName, Notice)>),
     /// The keys for new ids.
     Keys(TicketKeys),
     /// Changed settings.

@@ -46,6 +46,7 @@ mod quiet;
 #[cfg(all(test, feature = "shuttle"))]
 mod races;
 mod random;
+mod reachability;
 mod recent;
 mod record;
 mod refresh;
@@ -54,6 +55,7 @@ mod rounds;
 mod sign_in;
 mod singles;
 mod standing;
+mod start_alone;
 mod stats;
 mod status;
 mod store;
@@ -64,14 +66,16 @@ mod upgrade;
 mod urls;
 mod view;
 mod violations;
+mod vote_recovery;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use castor_proto::ids::{Member, WallMs};
+use castor_proto::ids::{Member, NodeName, WallMs};
 use castor_proto::message::{Lane, PeerMessage, Phase};
 use castor_proto::rounds::{Digested, Position};
 
+pub use codes::Deciders;
 pub use config::{BYTES_MAX, Config, MS, Micros, Tuning};
 pub use dates::{Dating, HostClock};
 pub use failures::{Failures, Tally, WALK_EVERY};
@@ -80,12 +84,15 @@ pub use output::{
     BootstrapStatus, ClaimOutcome, Created, Denied, Destroyed, Event, Issued, Output, PeerStatus,
     Refreshed, Removal, Reply, Status,
 };
+pub use reachability::{Connectivity, Notice, Quorum, Reachability, Seeds};
 pub use singles::{Code, Once, Value};
 pub use standing::{Stand, Standing};
+pub use start_alone::StartBlocked;
 pub use stats::Stats;
 pub use store::{Gauges, Liveness, Store, Ticket};
 pub use upgrade::Upgrade;
 pub use violations::Violation;
+pub use vote_recovery::VoteReport;
 
 use timers::Timer;
 
@@ -110,6 +117,14 @@ pub struct Engine {
     /// Whether this incarnation must exit (rule 1).
     fenced: bool,
     peers: peers::Peers,
+    seeds: Seeds,
+    /// When a slow DNS look-up of the seeds ended; 0 if there was none.
+    resolved_at: Micros,
+    /// The notices of the peers that gossip believes alive.
+    notices: BTreeMap<NodeName, Notice>,
+    notice: Option<Notice>,
+    reachability: Reachability,
+    votes: vote_recovery::VoteMemory,
     stream: stream::Stream,
     singles: singles::Singles,
     digests: digests::Digests,
@@ -180,16 +195,11 @@ impl Engine {
         store.set_clock_base(clock.base());
         let host = now.wall as i64 - clock.own(now) as i64;
         let tolerance_ms = config.tolerance_ms;
-        let mut timers = timers::Timers::default();
-        timers.set(now.mono, Timer::Housekeeping);
-        timers.set(now.mono, Timer::Expiry);
-        timers.set(now.mono, Timer::Bootstrap);
-        timers.set(now.mono, Timer::Round);
         let digests = digests::Digests::new(clock.own(now));
         let numbers = ops::Numbers::new(random.u64() >> 1);
         let mut engine = Self {
             stream: stream::Stream::new(config.ring_max),
-            fill: fill::Fill::new(now.mono, silent_seeds, config.hold),
+            fill: fill::Fill::new(now.mono, config.hold),
             config,
             now,
             dates: dates::Dates::new(tolerance_ms, host),
@@ -203,6 +213,12 @@ impl Engine {
             phase: Phase::Empty,
             fenced: false,
             peers: peers::Peers::default(),
+            seeds: Seeds::uncalled(silent_seeds),
+            resolved_at: 0,
+            notices: BTreeMap::new(),
+            notice: None,
+            reachability: Reachability::default(),
+            votes: vote_recovery::VoteMemory::default(),
             singles: singles::Singles::default(),
             digests,
             recent: recent::Recent::default(),
@@ -216,7 +232,7 @@ impl Engine {
             compares: ops::Ops::default(),
             parts: ops::Ops::default(),
             sign_ins: sign_in::SignIns::default(),
-            timers,
+            timers: timers::Timers::starting(now.mono),
             paced_until: 0,
             facts: facts::Facts::default(),
             drain: drain::Drain::default(),
@@ -229,12 +245,17 @@ impl Engine {
             next_detour: 0,
             outputs: VecDeque::new(),
         };
-        engine.index_held();
-        let upgrade = engine.store.upgrade();
-        if upgrade != Upgrade::None {
-            engine.event(Event::Upgrade(upgrade));
-        }
+        engine.take_over_store();
         engine
+    }
+
+    /// An earlier incarnation in this process may have left tickets, and the state of the upgrade.
+    fn take_over_store(&mut self) {
+        self.index_held();
+        let upgrade = self.store.upgrade();
+        if upgrade != Upgrade::None {
+            self.event(Event::Upgrade(upgrade));
+        }
     }
 
     /// Processes one input.
@@ -255,7 +276,8 @@ impl Engine {
             Input::LinkDown(member) => self.link_down(&member),
             Input::Gossip(members) => self.gossip(&members),
             Input::Removed(member) => self.removed_elsewhere(member),
-            Input::SilentSeeds(count) => self.fill_seeds(count),
+            Input::Seeds(seeds) => self.on_seeds(seeds),
+            Input::Notices(notices) => self.on_notices(notices),
             Input::Keys(keys) => self.keys = keys,
             Input::Tuning(tuning) => self.tune(tuning),
             Input::Tick => {}
@@ -320,21 +342,8 @@ impl Engine {
     }
 
     fn command(&mut self, number: u64, command: Command) {
-        // Failed sign-ins must count even when there are many of them, and they take no operation.
-        let asks_for_work = !matches!(
-            command,
-            Command::Status
-                | Command::Recall(_)
-                | Command::Drain
-                | Command::Resume
-                | Command::Remove(_)
-                | Command::FinishUpgrade
-                | Command::Restore { .. }
-                | Command::Failed(_)
-                | Command::Forgive(_)
-        );
         let crowded = self.operations() >= self.config.ops_max;
-        if asks_for_work && crowded {
+        if command.takes_operation() && crowded {
             stats::count(&self.stats.busy);
             return self.reply(number, Reply::Busy);
         }
@@ -352,7 +361,17 @@ impl Engine {
             } => {
                 self.claim(number, key, hints, unresolved_hint, claim);
             }
-            Command::UseOnce { once, claim } => self.use_once(number, once, claim),
+            Command::UseOnce {
+                once,
+                deciders,
+                claim,
+            } => self.use_once(number, once, &deciders, claim),
+            Command::ReportVotes(to) => self.report_votes(number, &to),
+            Command::RecoverVotes(from, report) => {
+                self.on_vote_report(from, *report);
+                self.reply(number, Reply::Done);
+            }
+            Command::StartAlone => self.allow_start_alone(number),
             Command::Refresh { key, shown } => self.refresh(number, key, shown),
             Command::Recall(key) => {
                 let body = self.claim_body(&key);
@@ -519,6 +538,9 @@ impl Engine {
         self.watch_losses();
         self.watch_quiet();
         self.watch_failures();
+        self.watch_reachability();
+        self.watch_notice();
+        self.expire_marks();
         let again = self.now.mono + self.config.ping_interval;
         self.timers.set(again, Timer::Housekeeping);
     }

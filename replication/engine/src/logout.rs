@@ -30,7 +30,7 @@ impl Engine {
                 command,
                 seq,
                 asked: owed.len(),
-                skipped,
+                skipped: skipped + self.count_absent(),
                 what,
             },
             owed,

@@ -9,7 +9,7 @@ use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::ticket::{TicketBody, TicketId, TicketKey};
 use castor_proto::version::WireVersion;
 
-use super::{Upgrade, Violation};
+use super::{Notice, Reachability, StartBlocked, Upgrade, Violation, VoteReport};
 
 use super::config::Micros;
 
@@ -77,7 +77,7 @@ pub struct Destroyed {
     pub services: Vec<(ServiceKey, ServiceUse)>,
     /// How many peers know it.
     pub acked: usize,
-    /// How many peers have not confirmed it in time.
+    /// How many nodes have not confirmed it in time, dead members and silent seeds included.
     pub missing: usize,
     /// Whether the session was destroyed before.
     pub already: bool,
@@ -101,6 +101,8 @@ pub struct PeerStatus {
     pub member: Option<Member>,
     /// Whether the link works.
     pub link: bool,
+    /// Whether it has been heard on the link lately.
+    pub reached: bool,
     /// Whether gossip believes it alive; `None` if gossip has not met it.
     pub alive: Option<bool>,
     /// Whether it is there: alive for gossip, or linked and not declared dead since its last answer.
@@ -145,6 +147,8 @@ pub struct BootstrapStatus {
     pub left: Option<u64>,
     /// Whether filling has finished.
     pub done: bool,
+    /// Why it will not finish by a timeout.
+    pub blocked: Option<StartBlocked>,
 }
 
 /// Everything about one node.
@@ -180,6 +184,12 @@ pub struct Status {
     pub upgrade: Upgrade,
     /// How long this node does not vote on one-time codes yet; `None` if it is no voter.
     pub votes_in_ms: Option<u64>,
+    /// The voters whose reports it wants (rule 41).
+    pub wanted_reports: Vec<NodeName>,
+    /// What it reaches.
+    pub reachability: Reachability,
+    /// The size of the ticket store at which logins are refused, bytes.
+    pub bytes_max: u64,
 }
 
 /// An answer to a command.
@@ -203,9 +213,13 @@ pub enum Reply {
     Found {
         /// Some node had it.
         known: bool,
-        /// Whether every node that was asked has answered.
+        /// Whether every node that is believed alive has answered.
         complete: bool,
+        /// How many dead members and silent seeds were not asked. They may be behind a partition.
+        absent: usize,
     },
+    /// To `ReportVotes`; `None` if there is no report yet.
+    VoteReport(Option<Box<VoteReport>>),
     /// To `Status`.
     Status(Box<Status>),
     /// To `Remove`.
@@ -246,6 +260,12 @@ pub enum Event {
     Phase(Phase),
     /// Progress of filling, once a second.
     Filling(BootstrapStatus),
+    /// The node will not become ready by a timeout.
+    StartBlocked(StartBlocked),
+    /// Gossip this to the peers.
+    Notice(Notice),
+    /// What the node reaches has changed.
+    Reachability(Reachability),
     /// Filling has finished.
     Bootstrapped(BootstrapStatus),
     /// How far the upgrade of the cluster has come, when this changes.

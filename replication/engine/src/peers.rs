@@ -88,6 +88,8 @@ pub(super) struct Peer {
     pub(super) repair_due: bool,
     /// Whether it is fenced (rule 1). Nothing that it says counts.
     pub(super) fenced: bool,
+    /// Whether it has fetched this node's report of votes (rule 41).
+    pub(super) has_report: bool,
     pub(super) violations: Violations,
     /// When it last said that this process's memory went back.
     pub(super) accused_at: Option<Micros>,
@@ -128,6 +130,7 @@ impl Peer {
             lagging: false,
             repair_due: false,
             fenced: false,
+            has_report: false,
             violations: Violations::default(),
             accused_at: None,
             wire: None,

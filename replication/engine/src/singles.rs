@@ -26,7 +26,7 @@ pub(super) struct Single {
 }
 
 /// What can be used once although no node has issued it (rule 23).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Once {
     /// A one-time code. A later one of the same credential ends it.
     Code(Code),
@@ -35,7 +35,7 @@ pub enum Once {
 }
 
 /// A value that exists between two moments, such as the id of a message that somebody has signed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Value {
     /// Digest of whatever identifies it.
     pub of: u128,
@@ -51,7 +51,7 @@ impl Value {
 }
 
 /// A one-time code: that of one credential for one step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Code {
     /// Digest of whatever identifies the credential.
     pub of: u128,
@@ -67,6 +67,8 @@ pub(super) struct Held {
     pub(super) body: Arc<TicketBody>,
     /// What it stands for, if nobody has issued it.
     pub(super) once: Option<Once>,
+    /// Whether the voters decide about `once`, and not members that were chosen for it.
+    pub(super) by_voters: bool,
 }
 
 impl Held {
@@ -82,6 +84,7 @@ impl Held {
             bytes: bytes.into(),
             body: Arc::new(body),
             once: None,
+            by_voters: false,
         })
     }
 
@@ -96,6 +99,7 @@ impl Held {
             bytes: Arc::clone(bytes),
             body: Arc::new(body),
             once: None,
+            by_voters: false,
         })
     }
 }
@@ -166,7 +170,7 @@ pub(super) struct Singles {
     /// Latest hard expiry of all deleted tickets. Nobody votes again on a ticket that ended before it,
     /// whatever happens to ticket time.
     forgotten: WallMs,
-    /// The latest step of one-time codes on which this node may have voted and does not know it any more. Dates may go back
+    /// The latest step of one-time codes whose votes this node has deleted. Dates may go back
     /// to it, by less than [`BACK_MAX`].
     forgotten_step: u64,
     /// The latest end of all deleted values on which this node has voted: a date, which may go back.
@@ -179,6 +183,11 @@ const BACK_MAX: u64 = 2_880;
 
 /// The same in milliseconds.
 const BACK_MAX_MS: u64 = 86_400_000;
+
+/// Whether a step is later than `limit`, or so much earlier that `limit` comes from a wrong date.
+pub(super) fn is_after(step: u64, limit: u64) -> bool {
+    step > limit || step.saturating_add(BACK_MAX) < limit
+}
 
 impl Singles {
     pub(super) fn len(&self) -> usize {
@@ -262,35 +271,43 @@ impl Singles {
         let single = self.map.remove(key)?;
         self.forgotten = self.forgotten.max(single.hard_expiry);
         let once = single.body.as_ref().and_then(|held| held.once);
-        match once.filter(|_| single.has_voted()) {
-            Some(Once::Code(code)) => self.forget_codes(code.step),
-            Some(Once::Value(value)) if self.remembers_value(value.until) => {
-                self.forgotten_value = value.until;
-            }
-            _ => {}
+        if let Some(once) = once.filter(|_| single.has_voted()) {
+            self.delete_vote(once);
         }
         Some(single)
     }
 
-    /// Votes on the codes up to this step are not known any more.
-    pub(super) fn forget_codes(&mut self, upto: u64) {
-        self.forgotten_step = match self.remembers_codes(upto) {
-            true => upto,
-            false => self.forgotten_step,
-        };
-    }
-
-    /// The first step, from this one on, of which every vote of this node is known.
-    pub(super) fn first_known_step(&self, from: u64) -> u64 {
-        match self.remembers_codes(from) {
-            true => from,
-            false => self.forgotten_step.saturating_add(1),
+    /// The votes on this code or value are gone, so this node must never vote on it again.
+    pub(super) fn delete_vote(&mut self, once: Once) {
+        match once {
+            Once::Code(code) if self.remembers_codes(code.step) => self.forgotten_step = code.step,
+            Once::Value(value) if self.remembers_value(value.until) => {
+                self.forgotten_value = value.until;
+            }
+            Once::Code(_) | Once::Value(_) => {}
         }
     }
 
-    /// Whether every vote of this node on a code of this step is known.
+    /// The latest step of a code, and the latest end of a value, whose votes were deleted.
+    pub(super) fn deleted_votes(&self) -> (u64, WallMs) {
+        (self.forgotten_step, self.forgotten_value)
+    }
+
+    /// Takes [`Singles::deleted_votes`] of another voter.
+    pub(super) fn note_deleted_votes(&mut self, (step, until): (u64, WallMs)) {
+        self.forgotten_step = self.forgotten_step.max(step);
+        self.forgotten_value = self.forgotten_value.max(until);
+    }
+
+    /// The codes and values that this node has voted on.
+    pub(super) fn voted_on(&self) -> impl Iterator<Item = Once> {
+        let voted = self.map.values().filter(|single| single.has_voted());
+        voted.filter_map(|single| single.body.as_ref()?.once)
+    }
+
+    /// Whether this node has deleted no vote on a code of this step.
     pub(super) fn remembers_codes(&self, step: u64) -> bool {
-        step > self.forgotten_step || step.saturating_add(BACK_MAX) < self.forgotten_step
+        is_after(step, self.forgotten_step)
     }
 
     /// Whether this node has not deleted its vote on a value that ends then.

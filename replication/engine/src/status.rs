@@ -28,6 +28,7 @@ impl Engine {
             node: peer.member.node.clone(),
             member: Some(peer.member.clone()),
             link: peer.link,
+            reached: self.reaches(peer),
             alive: match peer.gossip {
                 Gossip::Unmet => None,
                 Gossip::Alive => Some(true),
@@ -71,6 +72,9 @@ impl Engine {
             fenced: self.fenced,
             upgrade: self.store.upgrade(),
             votes_in_ms: self.votes_in_ms(),
+            wanted_reports: self.wanted_reports(),
+            reachability: self.reachability.clone(),
+            bytes_max: self.bytes_max(),
         }
     }
 

@@ -58,6 +58,20 @@ pub(super) struct Timers {
 }
 
 impl Timers {
+    /// The timers of a new engine: all periodic work is due at once.
+    pub(super) fn starting(now: Micros) -> Self {
+        let mut timers = Self::default();
+        for timer in [
+            Timer::Housekeeping,
+            Timer::Expiry,
+            Timer::Bootstrap,
+            Timer::Round,
+        ] {
+            timers.set(now, timer);
+        }
+        timers
+    }
+
     pub(super) fn set(&mut self, at: Micros, timer: Timer) {
         self.heap.push(Reverse((at, timer)));
     }

@@ -146,6 +146,9 @@ const SITES_AT: u64 = 7;
 const CODES_AT: u64 = 12;
 /// The same for `Refresh`.
 const REFRESH_AT: u64 = 15;
+/// The same for runs with `cluster.expect`, and for those whose silent seeds refuse.
+const EXPECT_AT: u64 = 3;
+const REFUSE_AT: u64 = 11;
 
 /// The seeds from this one on have the flavour `Thirty`. No simulated year gets so far.
 pub const THIRTY_FROM: u64 = 30_000_000_000;
@@ -196,6 +199,16 @@ impl Plan {
         } else {
             Self::of_few(seed)
         }
+    }
+
+    /// Whether an empty node needs a majority of all nodes to start a cluster.
+    pub fn expects_all(&self) -> bool {
+        self.seed < THIRTY_FROM && self.seed % (2 * PLACES) == EXPECT_AT
+    }
+
+    /// Whether a seed that has not answered counts as one that has refused.
+    pub fn silent_seeds_refuse(&self) -> bool {
+        self.seed < THIRTY_FROM && self.seed % (2 * PLACES) == REFUSE_AT
     }
 
     /// Short and dense, because a second of thirty nodes costs as much as two minutes of three.

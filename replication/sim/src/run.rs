@@ -129,11 +129,14 @@ impl Run {
         if plan.flavour == Flavour::Codes {
             // A node that has started again votes after some seconds, and not only after a minute.
             world.step_ms = 4_000;
+            world.recovers_votes = true;
         }
         if plan.flavour == Flavour::Refresh {
             // A token is replaced after seconds, and not only after a minute.
             world.repeated_ms = 3_000;
         }
+        world.expects_all = plan.expects_all();
+        world.silent_seeds_refuse = plan.silent_seeds_refuse();
         if plan.near > 0 {
             world.two_sites(plan.near);
         }

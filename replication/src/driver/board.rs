@@ -12,6 +12,7 @@ use chitchat::NodeState;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::gossip_keys::{self, BadKeyValue};
+use super::unreachable::UnreachableSeed;
 
 const KEY_PREFIX: &str = "note.";
 /// Most notes that are read of one node: all keys of the cluster, all that were removed, and all banned nodes.
@@ -40,6 +41,7 @@ pub struct Board {
     own: watch::Sender<Notes>,
     others: watch::Sender<BTreeMap<NodeName, Notes>>,
     banned: watch::Sender<BTreeSet<NodeName>>,
+    seeds: watch::Sender<Vec<UnreachableSeed>>,
     questions: mpsc::Sender<Question>,
     asked: Mutex<Option<mpsc::Receiver<Question>>>,
 }
@@ -51,6 +53,7 @@ impl Default for Board {
             own: watch::channel(Notes::new()).0,
             others: watch::channel(BTreeMap::new()).0,
             banned: watch::channel(BTreeSet::new()).0,
+            seeds: watch::channel(Vec::new()).0,
             questions,
             asked: Mutex::new(Some(asked)),
         }
@@ -96,6 +99,15 @@ impl Board {
     pub fn take_questions(&self) -> Option<mpsc::Receiver<Question>> {
         let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
         asked.take()
+    }
+
+    /// The seeds that have never answered this node, or not for a long time.
+    pub fn unreachable_seeds(&self) -> Vec<UnreachableSeed> {
+        self.seeds.borrow().clone()
+    }
+
+    pub(super) fn set_unreachable_seeds(&self, seeds: Vec<UnreachableSeed>) {
+        self.seeds.send_replace(seeds);
     }
 
     pub(super) fn questions(&self) -> &mpsc::Sender<Question> {

@@ -30,6 +30,8 @@ pub struct NetworkConfig {
     pub advertise_name: Option<String>,
     /// Where to look for peers first, `host:port`; called for ever, so that a split heals.
     pub seeds: Vec<String>,
+    /// Where peers were before this process started. They are called for a while, in case DNS fails.
+    pub last_addresses: Vec<SocketAddr>,
     /// Wire versions to speak (`cluster.wire_max` may cap them).
     pub wire: VersionRange,
     /// The phase that the first hello names.
@@ -59,6 +61,7 @@ impl NetworkConfig {
             advertise,
             advertise_name: None,
             seeds,
+            last_addresses: Vec::new(),
             wire: VersionRange::SUPPORTED,
             phase: Phase::Empty,
             name_patience: Duration::from_secs(3),

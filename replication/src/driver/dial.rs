@@ -27,8 +27,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Pause after a refusal that only an operator can resolve.
 const REFUSED_PAUSE: Duration = Duration::from_secs(2);
-/// So long a new node looks for a peer that takes it before a refusal for its version ends it. Less than
-/// `cluster.bootstrap_wait`, after which it would serve alone.
+/// So long a new node looks for a peer that takes it before a refusal for its version ends it.
 const ALONE: Duration = Duration::from_secs(1);
 /// A link that lasted this long counts as working. After a shorter one the next call waits.
 const STABLE: Duration = Duration::from_secs(1);
@@ -48,6 +47,7 @@ pub(super) async fn call_all(shared: Arc<Shared>, mut addresses: mpsc::Receiver<
             wake: shared.registry().wake(&address),
             backoff: BACKOFF_MIN,
             refused_since: None,
+            heard_at: clock::instant(),
             complaint: None,
         };
         shared.fuse.spawn(caller.run());
@@ -73,6 +73,8 @@ struct Caller {
     address: SocketAddr,
     backoff: Duration,
     refused_since: Option<Instant>,
+    /// When the last link or answer from this address ended.
+    heard_at: Instant,
     /// The last logged problem, so that it is not repeated with every call.
     complaint: Option<String>,
     /// Notified when a peer at this address has called.
@@ -89,6 +91,7 @@ impl Caller {
                     let began = clock::instant();
                     link::run(&self.shared, up).await;
                     drop(greeting);
+                    self.heard_at = clock::instant();
                     if began.elapsed() >= STABLE {
                         self.backoff = BACKOFF_MIN;
                     } else {
@@ -97,10 +100,20 @@ impl Caller {
                     }
                     continue;
                 }
-                Err(miss) => self.missed(miss).await,
+                Err(miss) => {
+                    let is_heard = !matches!(miss, Miss::Unreachable | Miss::Woken);
+                    self.missed(miss).await;
+                    if is_heard {
+                        self.heard_at = clock::instant();
+                    }
+                }
             }
             let after = self.shared.config.forget_after;
             let now = clock::instant();
+            // Before the engine forgets the member, so that a seed is missed without a gap (rule 38).
+            if now.duration_since(self.heard_at) > after / 2 {
+                self.shared.registry().fell_silent(self.address);
+            }
             if self.shared.registry().forget(&self.address, now, after) {
                 break;
             }
@@ -122,12 +135,12 @@ impl Caller {
             }
             Miss::Tls(error) => {
                 self.shared.metrics.rejected("tls");
-                self.complain(format!("refused in the TLS handshake: {error}"));
+                self.note_refusal(format!("refused in the TLS handshake: {error}"));
                 REFUSED_PAUSE
             }
             Miss::Protocol(problem) => {
                 self.shared.metrics.rejected("hello");
-                self.complain(format!("does not speak properly: {problem}"));
+                self.note_refusal(format!("does not speak properly: {problem}"));
                 REFUSED_PAUSE
             }
             Miss::Refused(refusal) => self.refused(refusal).await,
@@ -140,7 +153,7 @@ impl Caller {
                 if timeout(pause, self.until_linked(&node)).await.is_err() {
                     if pause >= BACKOFF_MAX {
                         let own = self.shared.advertise();
-                        self.complain(format!("answers, and does not call back at {own}"));
+                        self.note_refusal(format!("answers, and does not call back at {own}"));
                     }
                     return;
                 }
@@ -148,6 +161,13 @@ impl Caller {
                 self.backoff = BACKOFF_MIN;
                 // The other end calls at once when it can.
                 BACKOFF_MIN
+            }
+            Miss::Banned => {
+                self.shared.metrics.rejected("hello");
+                self.complain("is banned here".to_owned());
+                // Nobody waits for a banned seed.
+                self.shared.registry().answered(self.address);
+                REFUSED_PAUSE
             }
             Miss::Impostor => {
                 self.shared.metrics.rejected("name_in_use");
@@ -203,6 +223,12 @@ impl Caller {
         pause
     }
 
+    /// A node is there, so this one must not start a cluster beside it (rule 40).
+    fn note_refusal(&mut self, why: String) {
+        self.shared.registry().refused(self.address, why.clone());
+        self.complain(why);
+    }
+
     fn complain(&mut self, problem: String) {
         if self.complaint.as_ref() != Some(&problem) {
             tracing::warn!(address = %self.address, problem, "no link to peer");
@@ -222,10 +248,10 @@ impl Caller {
         if let Refusal::NoCommonVersion(other) = refusal {
             return self.apart(own, other).await;
         }
-        self.complain(format!("hello refused: {refusal}"));
+        self.note_refusal(format!("hello refused: {refusal}"));
         match refusal {
             Refusal::NoCommonKey => {
-                // When two nodes without a common key start at the same moment, one of them ends, and the other one serves.
+                // When two nodes without a common key start at the same moment, only one of them ends.
                 let is_first = self.shared.advertise() < self.address;
                 let patience = if is_first { 4 * ALONE } else { 2 * ALONE };
                 self.stranded(NetFatal::NoCommonKey, patience).await
@@ -246,7 +272,7 @@ impl Caller {
     /// Refused for its version.
     async fn apart(&mut self, own: VersionRange, other: VersionRange) -> Duration {
         let why = NetFatal::Apart { own, other };
-        self.complain(format!("hello refused: {why}"));
+        self.note_refusal(format!("hello refused: {why}"));
         // When two such nodes start at the same moment, only the older one ends.
         let patience = if own.max < other.min {
             ALONE
@@ -299,7 +325,7 @@ impl Caller {
             // Its answer must not count: it could stop this node by calling it banned.
             let banned = |node: &NodeName| self.shared.registry().is_banned(node);
             if node.as_ref().is_some_and(banned) {
-                return Err(Miss::Protocol("banned here"));
+                return Err(Miss::Banned);
             }
             let greeting = node.map(|node| self.greet(node)).transpose()?;
             let up = hello::hello(&self.shared, dialled, None).await?;

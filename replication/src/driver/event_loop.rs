@@ -14,8 +14,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::handle::{Job, Request};
 use super::inbox::{Inbox, ticket_keys};
-use super::log;
 use super::transport::{NetEvent, Transport};
+use super::{log, notices};
 use crate::engine::{
     Command, Engine, Event, HostClock, Input, Micros, Output, PAUSE, Reply, Stand,
 };
@@ -170,6 +170,8 @@ impl<T: Transport> EventLoop<'_, T> {
     /// Runs until every handle is gone, the transport fails, or the engine has to start again; returns whether it
     /// has to.
     async fn run(mut self) -> bool {
+        let mut notes = self.inbox.shared.board.others();
+        notes.mark_changed();
         while !self.outlasted {
             let wake = self.nap();
             tokio::select! {
@@ -183,6 +185,10 @@ impl<T: Transport> EventLoop<'_, T> {
                     Some(job) => self.take_jobs(job),
                     None => break,
                 },
+                Ok(()) = notes.changed() => {
+                    let notices = notices::read_all(&notes.borrow_and_update());
+                    self.input(Input::Notices(notices));
+                }
                 () = tokio::time::sleep(wake) => self.input(Input::Tick),
             }
             // However much the network delivers, requests and new keys have their turn.
@@ -284,7 +290,7 @@ impl<T: Transport> EventLoop<'_, T> {
             NetEvent::LinkDown(member) => self.input(Input::LinkDown(member)),
             NetEvent::Gossip(members) => self.input(Input::Gossip(members)),
             NetEvent::Removed(member) => self.input(Input::Removed(member)),
-            NetEvent::SilentSeeds(count) => self.input(Input::SilentSeeds(count)),
+            NetEvent::Seeds(seeds) => self.input(Input::Seeds(seeds)),
             NetEvent::Fatal(why) => self.fatal(why),
             NetEvent::Messages(from, messages) => self.take_messages(&from, messages),
         }
@@ -434,6 +440,8 @@ impl<T: Transport> EventLoop<'_, T> {
                     .send_modify(|progress| progress.drained = false);
             }
             Event::Upgrade(upgrade) => self.transport.set_upgrade(upgrade),
+            Event::Notice(notice) => notices::publish(&self.inbox.shared.board, notice),
+            Event::Reachability(now) => self.inbox.show_reachability(now),
             Event::Outlasted => self.outlasted = true,
             Event::Drained => self
                 .inbox
@@ -458,6 +466,7 @@ impl<T: Transport> EventLoop<'_, T> {
             Event::Removed { member, here: true } => self.transport.removed(&member),
             Event::Refused { peer, violation } => self.transport.refused(&peer, violation.reason()),
             Event::Filling(_)
+            | Event::StartBlocked(_)
             | Event::Removed { here: false, .. }
             | Event::FencedPeer { .. }
             | Event::DigestsMended { .. }
@@ -589,7 +598,9 @@ mod tests {
         let (network, events) = mpsc::channel(WAITING);
         let (handle, event_loop) = assemble(parts, transport, events, Clock::new()).unwrap();
         for _ in 0..WAITING {
-            network.try_send(NetEvent::SilentSeeds(0)).unwrap();
+            network
+                .try_send(NetEvent::Seeds(Default::default()))
+                .unwrap();
         }
         let next = KeyRing::new(Some(key(1)), key(2), None).unwrap();
         handle.set_keyring(Arc::new(next)).await.unwrap();

@@ -21,9 +21,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::board::{Board, Notes};
 use super::clock::Clock;
 use super::metrics::Metrics;
+use super::reach_metrics::ReachMetrics;
 use crate::engine::{
-    ClaimOutcome, Command, Created, Denied, Destroyed, Issued, NewReusable, NewSingleUse, Once,
-    PAUSE, Refreshed, Removal, Reply, Standing, Stats, Status, Store, Ticket, Tuning,
+    ClaimOutcome, Command, Created, Deciders, Denied, Destroyed, Issued, NewReusable, NewSingleUse,
+    Once, PAUSE, Reachability, Refreshed, Removal, Reply, Standing, Stats, Status, Store, Ticket,
+    Tuning, VoteReport,
 };
 
 /// Whether this node serves requests.
@@ -77,6 +79,8 @@ pub(super) struct Shown {
     pub(super) held_back: watch::Sender<bool>,
     /// What an operator should correct on this machine.
     pub(super) advice: OnceLock<String>,
+    pub(super) reachability: ArcSwap<Reachability>,
+    pub(super) reach_metrics: ReachMetrics,
 }
 
 /// Replication, for requests.
@@ -165,9 +169,19 @@ impl Handle {
         }
     }
 
+    /// Which nodes this one reaches, at most a quarter of a second ago.
+    pub fn reachability(&self) -> Arc<Reachability> {
+        self.shared.reachability.load_full()
+    }
+
     /// Keeps requests away while the application lacks something that it needs for them, although the tickets are here.
     pub fn hold_back(&self, held_back: bool) {
         self.shared.held_back.send_replace(held_back);
+    }
+
+    /// What [`Handle::hold_back`] has set.
+    pub fn is_held_back(&self) -> bool {
+        *self.shared.held_back.borrow()
     }
 
     /// Waits until requests may be served, at most this long; returns whether they may.
@@ -281,9 +295,44 @@ impl Handle {
     }
 
     /// Tries to use a one-time code or another value that nobody has issued (rule 23).
-    pub async fn use_once(&self, once: Once, claim: ClaimId) -> ClaimOutcome {
-        self.claimed(Request::Command(Command::UseOnce { once, claim }))
+    pub async fn use_once(&self, once: Once, deciders: Deciders, claim: ClaimId) -> ClaimOutcome {
+        let command = Command::UseOnce {
+            once,
+            deciders,
+            claim,
+        };
+        self.claimed(Request::Command(command)).await
+    }
+
+    /// The report for a voter that has restarted (rule 41); `None` if there is none yet.
+    pub async fn report_votes(&self, to: NodeName) -> Option<VoteReport> {
+        match self.ask(Request::Command(Command::ReportVotes(to))).await {
+            Ok(Reply::VoteReport(report)) => report.map(|report| *report),
+            _ => None,
+        }
+    }
+
+    /// Takes the report of another voter.
+    ///
+    /// # Errors
+    /// Too many requests are under way, or replication has stopped.
+    pub async fn recover_votes(
+        &self,
+        from: NodeName,
+        report: VoteReport,
+    ) -> Result<(), RequestError> {
+        let command = Command::RecoverVotes(from, Box::new(report));
+        self.ask(Request::Command(command)).await.map(|_| ())
+    }
+
+    /// Lets this node become ready although it was refused, or has not met the expected majority (rule 40).
+    ///
+    /// # Errors
+    /// Too many requests are under way, or replication has stopped.
+    pub async fn start_alone(&self) -> Result<(), RequestError> {
+        self.ask(Request::Command(Command::StartAlone))
             .await
+            .map(|_| ())
     }
 
     /// Tells which refresh token follows the one with this number (rule 37). `Err` brings what happened to the grant if that one
@@ -537,6 +586,8 @@ impl Handle {
     pub async fn refresh_metrics(&self) -> Result<(), RequestError> {
         let status = self.status().await?;
         self.metrics.refresh(&status, &self.stats, &self.store);
+        let seeds = self.board().unreachable_seeds();
+        self.shared.reach_metrics.refresh(&status, &seeds);
         Ok(())
     }
 

@@ -86,6 +86,8 @@ pub(super) enum Miss {
     Woken,
     /// Another process has the name of the node at the other end, and it still answers.
     Impostor,
+    /// This node has banned the other one.
+    Banned,
     /// The network is shutting down.
     Stopping,
 }
@@ -197,7 +199,7 @@ async fn judge(
         ));
     }
     if shared.registry().is_banned(&accepted.node) {
-        return Err(Miss::Protocol("banned here"));
+        return Err(Miss::Banned);
     }
     let key = dialled.certificate.ed25519;
     let key = key.ok_or(Miss::Protocol("the certificate's key is not Ed25519"))?;

@@ -17,9 +17,13 @@ use tokio::sync::{Mutex, mpsc, watch};
 
 use super::clock::{Clock, entropy};
 use super::handle::{Handle, Job, Progress, Shown};
+use super::log;
 use super::metrics::Metrics;
+use super::reach_metrics::ReachMetrics;
 use super::{Parts, StartError};
-use crate::engine::{Config, Engine, Stand, Standing, Stats, Store, TicketKeys, Tuning};
+use crate::engine::{
+    Config, Engine, Reachability, Stand, Standing, Stats, Store, TicketKeys, Tuning,
+};
 
 /// Requests that wait for the event loop; further ones are refused.
 const JOBS: usize = 8192;
@@ -53,6 +57,7 @@ impl Inbox {
         let mut config = Config::new(me, parts.digest_key);
         (parts.tune)(&mut config);
         let metrics = Arc::new(Metrics::new(&parts.registry)?);
+        let reach_metrics = ReachMetrics::new(&parts.registry, parts.node.as_str())?;
         metrics.limit_tickets(config.entries_max);
         let store = Arc::new(Store::new(parts.digest_key));
         let stats = Arc::new(Stats::default());
@@ -62,8 +67,10 @@ impl Inbox {
             keyring: ArcSwap::new(parts.keyring),
             longest_life_ms: AtomicU64::new(config.longest_life_ms),
             board: parts.board,
+            reachability: ArcSwap::default(),
             held_back: watch::channel(false).0,
             advice: OnceLock::new(),
+            reach_metrics,
         });
         let (jobs, job_queue) = mpsc::channel(JOBS);
         let (new_keys, keyrings) = mpsc::channel(4);
@@ -106,12 +113,23 @@ impl Inbox {
         // Whatever was kept has come already, or comes to an engine that has started.
         self.config.hold = false;
         self.config.first_start = false;
+        self.config.may_start_alone |= self.progress.borrow().bootstrapped;
         self.shared.standing.set(Stand {
             phase: Phase::Empty,
             serving: false,
             at: self.clock.mono(),
         });
         self.progress.send_modify(|_| {});
+    }
+
+    pub(super) fn show_reachability(&self, now: Reachability) {
+        let now = Arc::new(now);
+        let before = self.shared.reachability.swap(Arc::clone(&now));
+        // A node that starts reaches nobody at first, and that is no news.
+        let has_started = self.progress.borrow().bootstrapped;
+        if has_started && (before.connectivity, before.primary) != (now.connectivity, now.primary) {
+            log::reachability(&now);
+        }
     }
 
     /// Settings that have changed since the last call.

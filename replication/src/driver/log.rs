@@ -2,7 +2,7 @@
 
 use castor_proto::ids::Member;
 
-use crate::engine::{Event, Upgrade};
+use crate::engine::{Event, Reachability, StartBlocked, Upgrade};
 
 fn removed(member: &Member, here: bool) {
     tracing::info!(
@@ -22,6 +22,35 @@ fn upgrade(told: Upgrade) {
             tracing::info!("the upgrade is finished: nodes of older releases are refused");
         }
     }
+}
+
+pub(super) fn reachability(now: &Reachability) {
+    let connectivity = now.connectivity.as_str();
+    match now.primary {
+        true => tracing::info!(connectivity, "connectivity has changed"),
+        false => tracing::warn!(
+            connectivity,
+            "this node is now the reverse proxy's last resort; `castor status` shows which nodes it does not reach"
+        ),
+    }
+}
+
+fn fenced_peer(peer: &Member, reason: &str) {
+    tracing::error!(
+        peer = %peer.node, incarnation = %peer.incarnation, reason,
+        "this peer says what no sound node says, is ignored from now on, and was told to exit. \
+         Restart it if it did not restart itself; if it repeats, see that it runs the same \
+         release, that nothing else runs under its name, and that it was not restored from a \
+         snapshot of its memory"
+    );
+}
+
+fn start_blocked(why: StartBlocked) {
+    tracing::error!(
+        reason = why.as_str(),
+        "this node will not start a cluster alone; see `castor status`. If the other nodes are gone for good, run \
+         `castor start-alone`"
+    );
 }
 
 /// Logs one event.
@@ -45,6 +74,7 @@ pub(super) fn event(event: &Event) {
             millis = status.elapsed / 1_000,
             "filled from peers"
         ),
+        Event::StartBlocked(why) => start_blocked(*why),
         Event::Drained => tracing::info!("drained"),
         Event::Upgrade(told) => upgrade(*told),
         Event::Fenced => tracing::error!(
@@ -65,13 +95,7 @@ pub(super) fn event(event: &Event) {
             );
         }
         Event::ClockStep { by_ms, adopted } => step(*by_ms, *adopted),
-        Event::FencedPeer { peer, violation } => tracing::error!(
-            peer = %peer.node, incarnation = %peer.incarnation, reason = violation.reason(),
-            "this peer says what no sound node says, is ignored from now on, and was told to exit. \
-             Restart it if it did not restart itself; if it repeats, see that it runs the same \
-             release, that nothing else runs under its name, and that it was not restored from a \
-             snapshot of its memory"
-        ),
+        Event::FencedPeer { peer, violation } => fenced_peer(peer, violation.reason()),
         Event::Diverged {
             peer,
             entries,
@@ -93,7 +117,11 @@ pub(super) fn event(event: &Event) {
         } => {
             tracing::info!(%peer.node, received, sent, "repaired");
         }
-        Event::Outlasted | Event::Refused { .. } | Event::Acknowledged { .. } => {}
+        Event::Outlasted
+        | Event::Refused { .. }
+        | Event::Acknowledged { .. }
+        | Event::Notice(_)
+        | Event::Reachability(_) => {}
     }
 }
 

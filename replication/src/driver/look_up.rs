@@ -15,8 +15,11 @@ const QUESTIONS_MAX: usize = 3;
 pub enum LookUp {
     /// The ticket can be used now.
     Live(Box<Ticket>),
-    /// No node has it.
+    /// No node has it. Every member and every seed has said so.
     Unknown,
+    /// It is unknown or idle on the nodes that answered, but a dead member or a silent seed may be behind a partition
+    /// and have it in use (rule 38).
+    Unplaced,
     /// The ticket or an ancestor was signed out, ended by an operator, or replaced.
     Destroyed,
     /// The ticket or an ancestor has expired.
@@ -42,7 +45,7 @@ impl Handle {
     /// Like [`Handle::look_up`], for a ticket that an authentic value names.
     pub async fn look_up_key(&self, key: TicketKey) -> LookUp {
         let mut asked = Vec::with_capacity(QUESTIONS_MAX);
-        let mut complete = true;
+        let (mut complete, mut unanimous) = (true, true);
         loop {
             let (found, about) = self.judge(&key);
             let everyone = match found {
@@ -53,6 +56,7 @@ impl Handle {
             if asked.len() == QUESTIONS_MAX || asked.contains(&(about, everyone)) {
                 return match found {
                     LookUp::Unknown if !complete => LookUp::Unreachable,
+                    _ if !unanimous => LookUp::Unplaced,
                     found => found,
                 };
             }
@@ -63,6 +67,7 @@ impl Handle {
             };
             let answer = self.ask(Request::Command(command)).await;
             complete &= matches!(answer, Ok(Reply::Found { complete: true, .. }));
+            unanimous &= complete && matches!(answer, Ok(Reply::Found { absent: 0, .. }));
         }
     }
 

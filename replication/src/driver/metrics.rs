@@ -533,6 +533,7 @@ mod tests {
             node: NodeName::parse(node).unwrap(),
             member: None,
             link: true,
+            reached: true,
             alive: None,
             there: true,
             zone: None,

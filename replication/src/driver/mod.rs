@@ -42,6 +42,7 @@ mod metrics;
 #[cfg(test)]
 mod narrow;
 pub mod network;
+mod notices;
 mod peers;
 pub mod pki;
 mod probe;
@@ -49,6 +50,7 @@ mod questions;
 mod queue;
 mod quic;
 pub mod reach;
+mod reach_metrics;
 mod removals;
 mod restarts;
 mod seeds;
@@ -59,6 +61,7 @@ mod start;
 pub mod surroundings;
 pub mod tls;
 mod transport;
+mod unreachable;
 mod window;
 
 use std::sync::Arc;
@@ -82,6 +85,7 @@ pub use questions::Unanswered;
 pub use shared::MemberInfo;
 pub use start::{Cluster, ClusterError, Present, Settings};
 pub use transport::{NetEvent, Transport};
+pub use unreachable::{SeedProblem, UnreachableSeed};
 
 use crate::engine;
 use inbox::Inbox;

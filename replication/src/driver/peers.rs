@@ -162,6 +162,8 @@ pub(super) struct Registry {
     addresses: HashMap<SocketAddr, Mention>,
     /// Addresses where a hello was accepted.
     answered: HashSet<SocketAddr>,
+    /// Addresses that have refused this node and have not accepted it since, with the reason.
+    refusals: HashMap<SocketAddr, String>,
     /// Addresses that turned out to be this node's own.
     own: HashSet<SocketAddr>,
     /// How many outgoing links are up; also notified when something else about them changes.
@@ -179,6 +181,7 @@ impl Default for Registry {
             greeted: BTreeSet::new(),
             addresses: HashMap::new(),
             answered: HashSet::new(),
+            refusals: HashMap::new(),
             own: HashSet::new(),
             links: watch::channel(0).0,
             answers: watch::channel(0).0,
@@ -454,6 +457,7 @@ impl Registry {
     pub(super) fn is_ours(&mut self, address: SocketAddr) {
         if self.addresses.contains_key(&address) && self.own.insert(address) {
             self.answered.remove(&address);
+            self.refusals.remove(&address);
             self.answers.send_replace(self.answered.len());
         }
     }
@@ -465,7 +469,34 @@ impl Registry {
     /// Notes that a hello was accepted at this address.
     pub(super) fn answered(&mut self, address: SocketAddr) {
         self.own.remove(&address);
-        if self.addresses.contains_key(&address) && self.answered.insert(address) {
+        let had_refused = self.refusals.remove(&address).is_some();
+        let is_news = self.addresses.contains_key(&address) && self.answered.insert(address);
+        if is_news || had_refused {
+            self.answers.send_replace(self.answered.len());
+        }
+    }
+
+    /// Notes that a node at this address does not link with this one. That stays true when it falls silent: its
+    /// cluster may still be there.
+    pub(super) fn refused(&mut self, address: SocketAddr, why: String) {
+        if self.refusals.len() < ADDRESSES_MAX {
+            self.refusals.insert(address, why);
+            self.answers.send_replace(self.answered.len());
+        }
+    }
+
+    pub(super) fn refusal(&self, address: &SocketAddr) -> Option<&str> {
+        self.refusals.get(address).map(String::as_str)
+    }
+
+    pub(super) fn refusing(&self) -> impl Iterator<Item = &SocketAddr> {
+        self.refusals.keys()
+    }
+
+    /// Notes that this address has been silent for long, unless its node has called this one instead.
+    pub(super) fn fell_silent(&mut self, address: SocketAddr) {
+        let is_linked = self.links().iter().any(|link| link.address == address);
+        if !is_linked && self.answered.remove(&address) {
             self.answers.send_replace(self.answered.len());
         }
     }

@@ -250,6 +250,20 @@ impl Present {
         network.ask(node, question, limit).await
     }
 
+    /// The addresses of all members, dead ones included.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        let members = self
+            .network
+            .load()
+            .as_ref()
+            .map(|network| network.members());
+        members
+            .into_iter()
+            .flatten()
+            .map(|member| member.address)
+            .collect()
+    }
+
     /// A renewed certificate; see [`Network::set_identity`].
     ///
     /// # Errors
@@ -302,6 +316,14 @@ impl Replica {
             let began = clock::instant();
             let end = runtime.block_on(self.live(pause));
             self.present.network.store(None);
+            if matches!(end, End::Network(_)) {
+                // Dropping a task that waits for a poisoned lock panics again, and a panic during a panic ends the
+                // process.
+                std::mem::forget(runtime);
+            } else {
+                // A DNS look-up that hangs must not delay the next run, or the exit.
+                runtime.shutdown_background();
+            }
             let why = match end {
                 End::Wanted => return,
                 End::Outlasted => {
@@ -311,17 +333,7 @@ impl Replica {
                     );
                     None
                 }
-                End::Engine(why) => {
-                    // A look-up that hangs would delay the shutdown.
-                    runtime.shutdown_background();
-                    Some(why)
-                }
-                End::Network(why) => {
-                    // Dropping a task that waits for a poisoned lock panics again, and a panic during a panic
-                    // ends the process.
-                    std::mem::forget(runtime);
-                    Some(why)
-                }
+                End::Engine(why) | End::Network(why) => Some(why),
             };
             pause = pauses.after(began + pause);
             if let Some(why) = why {

@@ -7,7 +7,7 @@ use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::seal::KeyRing;
 use castor_proto::version::WireVersion;
 
-use crate::engine::{GossipMember, HostClock, Upgrade};
+use crate::engine::{GossipMember, HostClock, Seeds, Upgrade};
 
 /// What a transport reports.
 #[derive(Debug)]
@@ -26,8 +26,8 @@ pub enum NetEvent {
     Violation(Member, &'static str),
     /// Another node says that its operator has removed this member.
     Removed(Member),
-    /// How many configured seeds have never answered.
-    SilentSeeds(usize),
+    /// News about the configured seeds.
+    Seeds(Seeds),
     /// The transport cannot continue; the process must exit with this message.
     Fatal(String),
 }

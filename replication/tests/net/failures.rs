@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use castor_proto::ids::Member;
 use castor_proto::seal::KeyRing;
 use castor_replication::driver::{NetEvent, NetworkConfig, Transport, fresh_incarnation};
+use castor_replication::engine::Seeds;
 
 use crate::world::{PATIENCE, Process, World, key, name, stream};
 
@@ -248,7 +249,7 @@ fn seeds_that_never_answered_are_counted() {
     let seed = world.start("n1", &[]);
     let mut node = world.start("n2", &[seed.address(), free]);
     let silent = |event: NetEvent, wanted: usize| match event {
-        NetEvent::SilentSeeds(count) => (count == wanted).then_some(()),
+        NetEvent::Seeds(seeds) => (seeds.silent == wanted).then_some(()),
         _ => None,
     };
     node.expect("two silent seeds", PATIENCE, |event| silent(event, 2));
@@ -267,21 +268,27 @@ fn a_seed_that_refuses_has_not_answered() {
         ..world
     };
     let mut node = other.start("n2", &[seed.address()]);
+    node.expect("a refusal", PATIENCE, |event| {
+        matches!(event, NetEvent::Seeds(Seeds { refused: 1, .. })).then_some(())
+    });
     seed.until_refused_at_least("unknown_key", 2);
     node.expect_none(Duration::from_millis(1), |event| {
-        matches!(event, NetEvent::SilentSeeds(0) | NetEvent::LinkUp(_))
+        matches!(
+            event,
+            NetEvent::Seeds(Seeds { silent: 0, .. }) | NetEvent::LinkUp(_)
+        )
     });
     // A refusal because another process has the name is no answer either.
     let mut double = other.start("n2", &[node.address()]);
     double.expect("fatal", PATIENCE, |event| match event {
         NetEvent::Fatal(why) => Some(why),
-        NetEvent::SilentSeeds(0) => panic!("a refusal counted as an answer"),
+        NetEvent::Seeds(Seeds { silent: 0, .. }) => panic!("a refusal counted as an answer"),
         _ => None,
     });
     // Here its own address does count.
     let mut alone = world_of_its_own();
     alone.expect("no silent seed", PATIENCE, |event| match event {
-        NetEvent::SilentSeeds(0) => Some(()),
+        NetEvent::Seeds(Seeds { silent: 0, .. }) => Some(()),
         _ => None,
     });
 }

@@ -94,6 +94,7 @@ impl Node {
             limits: Limits::from(&checked.loaded.config.http),
             tls: None,
             closing: closing(&routers.health),
+            turns_away: None,
             metrics: ServerMetrics::register(&registry)?,
         };
         Ok(Self {

@@ -7,14 +7,15 @@ mod finding;
 mod hosts;
 mod nodes;
 mod picture;
+mod reach;
 mod upstreams;
 
 pub use finding::{Finding, Outcome, finding, only};
 pub use hosts::ending;
 pub use nodes::installed;
 pub use picture::{
-    About, Arrived, Certificates, Difference, Lacking, NodeUpstreams, Picture, Said, Settings,
-    SignIns, UnfitDefinition, Upstreams, What,
+    About, Arrived, Certificates, Difference, Lacking, NodeUpstreams, Picture, ProxyChoice, Said,
+    Settings, SignIns, UnfitDefinition, Upstreams, What,
 };
 
 /// Judges everything that the asked node knows of the cluster, with the subject of each check. `now` is in seconds since the
@@ -23,6 +24,7 @@ pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
     let mut checks = vec![
         ("nodes", nodes::states(picture)),
         ("links", nodes::links(picture)),
+        ("seeds and majority", reach::examine(&picture.status)),
         ("size of datagrams", nodes::datagrams(picture)),
         ("clocks", nodes::clocks(&picture.status)),
         ("key rings", nodes::keys(picture)),

@@ -226,4 +226,21 @@ pub struct Arrived {
     pub https: bool,
     /// The request id that the node takes from `http.request_id_header`.
     pub request_id: Option<String>,
+    /// Absent from an older release, and from a node that is the last resort now.
+    #[serde(default)]
+    pub proxy_choice: Option<ProxyChoice>,
+}
+
+/// How the reverse proxy learns that a node is only its last resort.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProxyChoice {
+    /// The request came to `http.primary_listen`.
+    PrimaryPort,
+    /// Something asks the health endpoint for it.
+    HealthCheck,
+    /// It does not, although `http.primary_listen` is set.
+    PortUnused,
+    /// It does not.
+    Blind,
 }

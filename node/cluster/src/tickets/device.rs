@@ -158,7 +158,11 @@ impl Tickets {
                 .cloned()
                 .map(Said::Yes),
             LookUp::Destroyed => Some(Said::No),
-            LookUp::Unknown | LookUp::Expired | LookUp::Idle | LookUp::Unreachable => None,
+            LookUp::Unknown
+            | LookUp::Unplaced
+            | LookUp::Expired
+            | LookUp::Idle
+            | LookUp::Unreachable => None,
         }
     }
 

@@ -19,7 +19,7 @@ use castor_replication::driver::LookUp;
 use castor_replication::engine::{NewReusable, Refreshed, Upgrade};
 
 use super::session::begun;
-use super::{Session, TicketError, Tickets};
+use super::{Retry, Session, TicketError, Tickets};
 
 /// What nodes read that know sessions without a browser.
 pub const OFFLINE_ACCESS: &str = "offline-access";
@@ -217,20 +217,24 @@ impl Tickets {
     }
 
     /// Finds the session of a grant, if both live.
-    pub async fn holder(&self, grant: Grant) -> Holder {
+    pub async fn holder(&self, grant: Grant, retry: Retry) -> Holder {
         if self.has_ended(grant.key) {
             return Holder::Gone;
         }
-        self.holder_of(grant.session).await
+        self.holder_of(grant.session, retry).await
     }
 
-    async fn holder_of(&self, session: TicketKey) -> Holder {
-        match self.handle.look_up_key(session).await {
+    async fn holder_of(&self, session: TicketKey, retry: Retry) -> Holder {
+        match retry.settle(self.handle.look_up_key(session).await) {
             LookUp::Live(ticket) => match Session::of_body(ticket.body, ticket.last_used) {
                 Some(session) => Holder::Live(Box::new(session)),
                 None => Holder::Gone,
             },
-            LookUp::Unknown | LookUp::Destroyed | LookUp::Expired | LookUp::Idle => Holder::Gone,
+            LookUp::Unknown
+            | LookUp::Unplaced
+            | LookUp::Destroyed
+            | LookUp::Expired
+            | LookUp::Idle => Holder::Gone,
             LookUp::Unreachable => Holder::Undecided,
         }
     }
@@ -239,11 +243,19 @@ impl Tickets {
     ///
     /// # Errors
     /// [`TicketError::NotNow`]: another node may be able to answer.
-    pub async fn grant_ends(&self, grant: Grant) -> Result<Option<WallMs>, TicketError> {
-        match self.handle.look_up_key(grant.key).await {
+    pub async fn grant_ends(
+        &self,
+        grant: Grant,
+        retry: Retry,
+    ) -> Result<Option<WallMs>, TicketError> {
+        match retry.settle(self.handle.look_up_key(grant.key).await) {
             LookUp::Live(ticket) => Ok(Some(ticket.body.hard_expiry)),
             LookUp::Unreachable => Err(TicketError::NotNow),
-            LookUp::Unknown | LookUp::Destroyed | LookUp::Expired | LookUp::Idle => Ok(None),
+            LookUp::Unknown
+            | LookUp::Unplaced
+            | LookUp::Destroyed
+            | LookUp::Expired
+            | LookUp::Idle => Ok(None),
         }
     }
 
@@ -271,7 +283,7 @@ impl Tickets {
     /// [`TicketError::NotNow`]: the grant has not ended.
     pub async fn end_grant(&self, grant: Grant) -> Result<(), TicketError> {
         self.end_by_key(grant.key, TicketKind::Pgt).await?;
-        match self.holder_of(grant.session).await {
+        match self.holder_of(grant.session, Retry::Unknown).await {
             Holder::Live(session) if session.offline.is_some() => {
                 self.end_offline(grant.session).await
             }

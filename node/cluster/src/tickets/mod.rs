@@ -39,11 +39,12 @@ use std::time::Duration;
 use castor_proto::fields::FieldError;
 use castor_proto::ids::WallMs;
 use castor_proto::seal::KeyRing;
-use castor_replication::driver::{Handle, Readiness, RequestError};
-use castor_replication::engine::Denied;
+use castor_replication::driver::{Handle, LookUp, Readiness, RequestError};
+use castor_replication::engine::{Connectivity, Denied};
 
 use castor_config::Live;
 
+pub use castor_replication::engine::Deciders;
 pub use consume::{ClaimRequest, Consumed, Granted, Recalled, Refusal};
 pub use device::{Said, Wish};
 pub use grant::{Grant, Holder, NextToken, OFFLINE_ACCESS, Offline};
@@ -60,6 +61,25 @@ pub struct Tickets {
     handle: Handle,
     config: Live,
     limit: LimitMetrics,
+}
+
+/// What happens to a request if this node says that it cannot answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Retry {
+    /// The reverse proxy asks the other nodes.
+    ByProxy,
+    /// The client may get that answer. A member can be dead for hours, so this node must answer without it.
+    Unknown,
+}
+
+impl Retry {
+    /// Leaves a ticket that this node cannot place to another node, if there is a retry.
+    fn settle(self, found: LookUp) -> LookUp {
+        match (found, self) {
+            (LookUp::Unplaced, Self::ByProxy) => LookUp::Unreachable,
+            (found, _) => found,
+        }
+    }
 }
 
 /// Why a ticket could not be created or ended.
@@ -126,6 +146,11 @@ impl Tickets {
     /// Whether the node can serve requests.
     pub fn readiness(&self) -> Readiness {
         self.handle.readiness()
+    }
+
+    /// Whether this node reaches every member and every seed.
+    pub fn reaches_all(&self) -> bool {
+        self.handle.reachability().connectivity == Connectivity::Complete
     }
 
     /// Waits at most `limit` until the node can serve requests. Returns whether it can.

@@ -3,7 +3,7 @@
 //! Does not: compute codes, or judge which steps are present ones. The caller does both before.
 
 use castor_proto::ids::{ClaimId, NodeName, WallMs};
-use castor_replication::engine::{ClaimOutcome, Code, Once, Value};
+use castor_replication::engine::{ClaimOutcome, Code, Deciders, Once, Quorum, Value};
 
 use super::Tickets;
 
@@ -28,15 +28,35 @@ impl Tickets {
         self.config.load().voters()
     }
 
+    /// The voters if they have a quorum, otherwise the live nodes (rule 42).
+    pub fn available_deciders(&self) -> Deciders {
+        let now = self.handle.reachability();
+        match now.quorum {
+            Quorum::Lost => Deciders::Members(now.live.clone()),
+            Quorum::Present | Quorum::NoVoters => Deciders::Voters,
+        }
+    }
+
+    /// `factors.accept_without_quorum`.
+    pub fn accepts_without_quorum(&self) -> bool {
+        self.config.load().factors.accept_without_quorum
+    }
+
     /// Uses the code of a credential for a step, after it was found to be right. `what` identifies the credential in the
     /// cluster. `step` counts 30 seconds from the Unix epoch: the present one by [`Tickets::date_now`], the one before or the
     /// one after. `attempt` identifies the sign-in, also when its request is sent again.
     ///
     /// # Security
     /// Whoever comes with the same `attempt` wins, too, so it must be hard to guess.
-    pub async fn use_once(&self, what: &[u8], step: u64, attempt: &str) -> UsedOnce {
+    pub async fn use_once(
+        &self,
+        what: &[u8],
+        step: u64,
+        attempt: &str,
+        deciders: &Deciders,
+    ) -> UsedOnce {
         let of = u128::from_le_bytes(short(what));
-        self.decide_once(Once::Code(Code { of, step }), attempt)
+        self.decide_once(Once::Code(Code { of, step }), attempt, deciders)
             .await
     }
 
@@ -52,15 +72,16 @@ impl Tickets {
         what: &[u8],
         (since, until): (WallMs, WallMs),
         attempt: &str,
+        deciders: &Deciders,
     ) -> UsedOnce {
         let of = u128::from_le_bytes(short(what));
-        self.decide_once(Once::Value(Value { of, since, until }), attempt)
+        self.decide_once(Once::Value(Value { of, since, until }), attempt, deciders)
             .await
     }
 
-    async fn decide_once(&self, once: Once, attempt: &str) -> UsedOnce {
+    async fn decide_once(&self, once: Once, attempt: &str, deciders: &Deciders) -> UsedOnce {
         let claim = ClaimId(short(attempt.as_bytes()));
-        match self.handle.use_once(once, claim).await {
+        match self.handle.use_once(once, deciders.clone(), claim).await {
             ClaimOutcome::Won(_) | ClaimOutcome::Replayed(_) => UsedOnce::Won,
             ClaimOutcome::Lost | ClaimOutcome::Expired => UsedOnce::Lost,
             ClaimOutcome::NoQuorum | ClaimOutcome::Unknown | ClaimOutcome::Destroyed => {

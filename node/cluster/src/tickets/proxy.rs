@@ -15,7 +15,7 @@ use castor_replication::driver::LookUp;
 use castor_replication::engine::{NewReusable, NewSingleUse, Ticket};
 
 use super::consume::{ClaimRequest, Granted};
-use super::{TicketError, Tickets, Visited};
+use super::{Retry, TicketError, Tickets, Visited};
 
 /// Longer than any session, because a ticket ends with its session at the latest.
 const WHOLE_LIFE_MS: u64 = 366 * 24 * 3_600_000;
@@ -125,8 +125,8 @@ impl Tickets {
     }
 
     /// Looks up a proxy-granting ticket.
-    pub async fn proxy_session(&self, id: &TicketId) -> FoundProxy {
-        match self.handle.look_up(id).await {
+    pub async fn proxy_session(&self, id: &TicketId, retry: Retry) -> FoundProxy {
+        match retry.settle(self.handle.look_up(id).await) {
             // If this node did not have the session, the look-up has fetched it.
             LookUp::Live(ticket) => match self.handle.store().find(&ticket.body.root()) {
                 Some(root) => match ProxySession::of(&ticket.body, &root) {
@@ -135,9 +135,11 @@ impl Tickets {
                 },
                 None => FoundProxy::Undecided,
             },
-            LookUp::Unknown | LookUp::Destroyed | LookUp::Expired | LookUp::Idle => {
-                FoundProxy::Gone
-            }
+            LookUp::Unknown
+            | LookUp::Unplaced
+            | LookUp::Destroyed
+            | LookUp::Expired
+            | LookUp::Idle => FoundProxy::Gone,
             LookUp::Unreachable => FoundProxy::Undecided,
         }
     }

@@ -9,7 +9,7 @@ use castor_proto::ticket::{Payload, Principal, St, Tgt, TicketBody, TicketId, Ti
 use castor_replication::driver::{LookUp, RequestError};
 use castor_replication::engine::{Created, Destroyed, NewReusable};
 
-use super::{Offline, TicketError, Tickets, Visited};
+use super::{Offline, Retry, TicketError, Tickets, Visited};
 use castor_config::Factors;
 
 /// A valid session.
@@ -40,10 +40,23 @@ impl std::fmt::Debug for Session {
 pub enum Found {
     /// The session is valid.
     Live(Box<Session>),
-    /// The session has ended or never existed; the cookie should be removed.
+    /// The session is known to have ended. Only then may its cookie be removed.
     Gone,
+    /// No node that answers has it in use, but a missing member may. Keep the cookie.
+    Unplaced,
     /// Nodes that may know it do not answer. Treat this request as one without a session, but keep the cookie.
     Undecided,
+}
+
+impl Found {
+    /// Leaves a session that this node cannot place to another node, if there is a retry.
+    #[must_use]
+    pub fn settle(self, retry: Retry) -> Self {
+        match (self, retry) {
+            (Self::Unplaced, Retry::ByProxy) => Self::Undecided,
+            (found, _) => found,
+        }
+    }
 }
 
 /// What a new session needs.
@@ -145,6 +158,7 @@ impl Tickets {
                 None => Found::Gone,
             },
             LookUp::Unknown | LookUp::Destroyed | LookUp::Expired | LookUp::Idle => Found::Gone,
+            LookUp::Unplaced => Found::Unplaced,
             LookUp::Unreachable => Found::Undecided,
         }
     }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::ask::{Answer, FORGED_ADDRESS, FORGED_ID, Shown};
 use castor_api::doctor::ending;
-use castor_api::doctor::{Arrived, SignIns};
+use castor_api::doctor::{Arrived, ProxyChoice, SignIns};
 use castor_api::doctor::{Finding, Outcome, finding};
 
 /// With fewer sessions nothing can be said about their addresses.
@@ -151,6 +151,38 @@ pub(super) fn request_id(arrived: &Arrived, header: Option<&str>) -> Outcome {
     )
 }
 
+/// Whether the proxy would avoid an isolated node.
+pub(super) fn last_resort(arrived: &Arrived, has_peers: bool) -> Outcome {
+    let node = &arrived.node;
+    let (says, remedy) = match arrived.proxy_choice {
+        _ if !has_peers => return Outcome::Good,
+        _ if !arrived.trusted => {
+            return Outcome::Untested("no trusted proxy is in front".to_owned());
+        }
+        Some(ProxyChoice::PrimaryPort | ProxyChoice::HealthCheck) => return Outcome::Good,
+        None => {
+            return Outcome::Untested(format!(
+                "{node} is the last resort now, or has an older release"
+            ));
+        }
+        Some(ProxyChoice::PortUnused) => (
+            format!(
+                "The proxy reached {node} at `http.listen`, although `http.primary_listen` is open."
+            ),
+            "List the addresses of `http.primary_listen` in nginx, and those of `http.listen` as `backup`. Open that port in \
+             the firewall.",
+        ),
+        Some(ProxyChoice::Blind) => (
+            format!(
+                "The proxy would send users to {node} while it is cut off from the other nodes."
+            ),
+            "For nginx, set `http.primary_listen` on all nodes and take the configuration from docs/operating/nginx.md. Let \
+             other load balancers check `/actuator/health/primary` below `http.prefix`, with a fallback pool.",
+        ),
+    };
+    Outcome::bad("last-resort", says, remedy)
+}
+
 /// Whether the longest service address passes, there and back.
 pub(super) fn long_address(
     home: &Result<Answer, String>,
@@ -235,6 +267,24 @@ mod tests {
             forwarded_for: Some("10.0.0.1".to_owned()),
             https: true,
             request_id: Some("0123456789abcdef".to_owned()),
+            proxy_choice: Some(ProxyChoice::PrimaryPort),
+        }
+    }
+
+    #[test]
+    fn a_proxy_that_would_use_an_isolated_node_is_found_only_in_a_cluster() {
+        let with = |choice| Arrived {
+            proxy_choice: Some(choice),
+            ..arrived()
+        };
+        assert_eq!(last_resort(&arrived(), true), Outcome::Good);
+        assert_eq!(
+            last_resort(&with(ProxyChoice::HealthCheck), true),
+            Outcome::Good
+        );
+        assert_eq!(last_resort(&with(ProxyChoice::Blind), false), Outcome::Good);
+        for choice in [ProxyChoice::Blind, ProxyChoice::PortUnused] {
+            only(last_resort(&with(choice), true), "last-resort");
         }
     }
 

@@ -122,13 +122,14 @@ async fn examine_front(picture: &Picture, now: i64) -> Vec<(&'static str, Outcom
     };
     let header = settings.request_id_header.as_deref();
     let untested = |why: &String| Outcome::Untested(why.clone());
-    let (client, scheme, request_id) = match &answers.arrived {
+    let (client, scheme, request_id, last_resort) = match &answers.arrived {
         Ok((arrived, local)) => (
             front::client(arrived, *local),
             front::scheme(arrived),
             front::request_id(arrived, header),
+            front::last_resort(arrived, !picture.status.members.is_empty()),
         ),
-        Err(why) => (untested(why), untested(why), untested(why)),
+        Err(why) => (untested(why), untested(why), untested(why), untested(why)),
     };
     vec![
         ("public address", front::door(url, &answers.home)),
@@ -147,6 +148,7 @@ async fn examine_front(picture: &Picture, now: i64) -> Vec<(&'static str, Outcom
         ("addresses of clients", client),
         ("scheme", scheme),
         ("request ids", request_id),
+        ("isolated nodes as last resort", last_resort),
     ]
 }
 

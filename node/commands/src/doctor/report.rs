@@ -12,7 +12,7 @@ use castor_config::words::count_of;
 pub(super) const PAGE: &str = "docs/operating/doctor.md";
 
 /// Every finding that there is. A code never changes its meaning, because people accept findings by it.
-pub(super) const CODES: [&str; 42] = [
+pub(super) const CODES: [&str; 46] = [
     "certificate-ends",
     "client-address",
     "clock-offset",
@@ -29,10 +29,12 @@ pub(super) const CODES: [&str; 42] = [
     "front-certificate",
     "front-door",
     "keys-differ",
+    "last-resort",
     "long-address",
     "no-link",
     "no-voters",
     "node-down",
+    "node-isolated",
     "node-not-ready",
     "openid-connect",
     "programs-exempt",
@@ -41,10 +43,12 @@ pub(super) const CODES: [&str; 42] = [
     "request-id",
     "restart-needed",
     "scheme",
+    "seed-unreachable",
     "settings-differ",
     "sign-in-address",
     "silent-voters",
     "small-datagrams",
+    "start-blocked",
     "timeouts",
     "too-few-voters",
     "upgrade-open",

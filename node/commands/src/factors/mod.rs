@@ -98,6 +98,7 @@ enum FactorsCommand {
     Move(people::MoveArgs),
     Clean(people::CleanArgs),
     Rebind(people::RebindArgs),
+    WithoutQuorum(crate::outage::WithoutQuorumArgs),
 }
 
 pub(super) fn run(args: &FactorsArgs) -> Done {
@@ -118,6 +119,7 @@ pub(super) fn run(args: &FactorsArgs) -> Done {
                 false => print(&as_text(&read_answer(person)?)),
             }
         }
+        FactorsCommand::WithoutQuorum(args) => crate::outage::without_quorum(args),
         FactorsCommand::Reset {
             name,
             force,

@@ -169,6 +169,7 @@ pub(super) fn serve(ports: [u16; 4], setup: &Setup) -> anyhow::Result<Vec<Runnin
             limits: LIMITS,
             tls: None,
             closing: Arc::new(|| false),
+            turns_away: None,
             metrics: metrics.clone(),
         };
         let router = router.merge(looks(identity));

@@ -32,6 +32,7 @@ fn options(tls: Option<TlsAcceptor>) -> Options {
         limits: LIMITS,
         tls,
         closing: Arc::new(|| false),
+        turns_away: None,
         metrics: ServerMetrics::register(&prometheus::Registry::new()).unwrap(),
     }
 }

@@ -94,7 +94,7 @@ impl Admin {
             now_ms: self.handle.date_now(),
             nodes: members.into_iter().map(node).collect(),
             max_sessions: config.tickets.max_sessions,
-            max_ticket_bytes: castor_replication::engine::BYTES_MAX,
+            max_ticket_bytes: status.bytes_max,
             voters: config.voters().iter().map(ToString::to_string).collect(),
             view_size: config.cluster.view_size,
         })

@@ -28,6 +28,7 @@ mod keys;
 mod mail;
 mod name_ids;
 mod oidc;
+mod outage;
 mod owners;
 mod provider;
 mod refusals;
@@ -326,6 +327,7 @@ impl Admin {
             )
             .merge(Self::help_desk_routes())
             .merge(Self::token_routes())
+            .merge(outage::routes())
             .route("/admin/v1/mail/test", post(mail::test))
             .merge(Self::saml_routes())
             .merge(Self::oidc_routes())

@@ -10,7 +10,7 @@ use minijinja::{Value, context};
 use super::{Console, Page, SignedInRequest};
 use crate::admin::{Activity, Throttled};
 use castor_api::doctor::{self, Outcome, Picture};
-use castor_api::status::{Member, order};
+use castor_api::status::{Link, Member, Status, order};
 
 pub(super) const PAGE: Page = Page {
     name: "overview",
@@ -61,6 +61,7 @@ async fn show(request: SignedInRequest) -> Response {
             activity => busy(&activity),
             throttled => throttled.map_or(0, |found| found.len()),
             nodes => nodes(&picture),
+            matrix => matrix(&picture.status),
             providers => providers(&picture),
             keys => keys(&request),
             certificates => certificates(&picture),
@@ -141,6 +142,20 @@ fn nodes(picture: &Picture) -> Vec<Value> {
             clock => node.clock_offset_seconds.flatten().map(seconds),
             version,
         }
+    });
+    rows.collect()
+}
+
+/// Who reaches whom.
+fn matrix(status: &Status) -> Vec<Value> {
+    let name = |link| match link {
+        Link::Same => "same",
+        Link::Up => "up",
+        Link::Down => "down",
+        Link::Unknown => "unknown",
+    };
+    let rows = status.matrix().into_iter().map(|(node, links)| {
+        context! { node, links => links.into_iter().map(name).collect::<Vec<_>>() }
     });
     rows.collect()
 }

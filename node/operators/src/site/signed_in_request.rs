@@ -200,9 +200,13 @@ impl<S: Site> UncheckedRequest<'_, S> {
         if S::ENDS_IDLE && pass.is_idle(tickets.now()) {
             return Ok(Sender::Nobody(Again::Password));
         }
-        match tickets.session(&pass.session).await {
+        match tickets
+            .session(&pass.session)
+            .await
+            .settle(self.context.retry())
+        {
             Found::Live(session) if S::is_enough(self, &session) => Ok(Sender::Here(session)),
-            Found::Live(_) | Found::Gone => Ok(Sender::Nobody(Again::Session)),
+            Found::Live(_) | Found::Gone | Found::Unplaced => Ok(Sender::Nobody(Again::Session)),
             Found::Undecided => Err(Box::new(self.context.error(ErrorKind::Unready))),
         }
     }

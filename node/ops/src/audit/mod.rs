@@ -88,6 +88,10 @@ actions! {
     SecondFactorFailed = "MFA_FAILED",
     /// Somebody got in without Duo, because it did not answer.
     SecondFactorBypassed = "MFA_BYPASSED",
+    /// A TOTP code or a passkey was accepted without the MFA quorum.
+    AcceptedWithoutQuorum = "MFA_WITHOUT_QUORUM",
+    /// An operator allowed MFA without the quorum on this node for a time, or ended that.
+    WithoutQuorumAllowed = "MFA_WITHOUT_QUORUM_ALLOWED",
     /// A security key may have a copy.
     SecurityKeyCopied = "MFA_KEY_COPIED",
     /// A second factor was registered.
@@ -184,6 +188,8 @@ actions! {
     NodeDrained = "NODE_DRAINED",
     /// An operator takes this node into service again.
     NodeResumed = "NODE_RESUMED",
+    /// An operator lets this node become ready without its peers.
+    NodeStartedAlone = "NODE_STARTED_ALONE",
     /// An operator stopped all nodes of the cluster.
     ClusterStopped = "CLUSTER_STOPPED",
     /// An operator made the cluster forget a node that is gone.

@@ -54,6 +54,7 @@ fn remedy(error: &io::Error) -> &'static str {
 pub struct Listener {
     socket: Bound,
     listen: Listen,
+    pub(super) is_primary: bool,
     _path: Option<UnixPath>,
 }
 
@@ -130,12 +131,9 @@ fn bind_tcp(address: SocketAddr) -> io::Result<Listener> {
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     let socket = TcpListener::from_std(socket.into())?;
-    Ok(Listener {
-        // The real port, if port 0 was requested.
-        listen: Listen::Tcp(socket.local_addr()?),
-        socket: Bound::Tcp(socket),
-        _path: None,
-    })
+    // The real port, if port 0 was requested.
+    let listen = Listen::Tcp(socket.local_addr()?);
+    Ok(Listener::new(Bound::Tcp(socket), listen))
 }
 
 fn bind_unix(path: &Path, group: Option<u32>) -> io::Result<Listener> {
@@ -168,19 +166,32 @@ fn bind_unix(path: &Path, group: Option<u32>) -> io::Result<Listener> {
         return Err(error);
     }
     Ok(Listener {
-        socket: Bound::Unix(socket),
-        listen: Listen::Unix(path.to_owned()),
         _path: Some(UnixPath(path.to_owned())),
+        ..Listener::new(Bound::Unix(socket), Listen::Unix(path.to_owned()))
     })
 }
 
 impl Listener {
     /// Accepts connections from a simulated network.
     pub fn foreign(network: Box<dyn Foreign>, address: SocketAddr) -> Self {
+        Self::new(Bound::Foreign(network), Listen::Tcp(address))
+    }
+
+    fn new(socket: Bound, listen: Listen) -> Self {
         Self {
-            socket: Bound::Foreign(network),
-            listen: Listen::Tcp(address),
+            socket,
+            listen,
+            is_primary: false,
             _path: None,
+        }
+    }
+
+    /// Marks its requests with [`OnPrimaryPort`](super::OnPrimaryPort).
+    #[must_use]
+    pub fn into_primary(self) -> Self {
+        Self {
+            is_primary: true,
+            ..self
         }
     }
 

@@ -11,6 +11,10 @@ pub struct Peer {
     pub tls: bool,
 }
 
+/// Marks a request that came to `http.primary_listen`; a request extension.
+#[derive(Clone, Copy, Debug)]
+pub struct OnPrimaryPort;
+
 /// The address of the other end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerAddress {

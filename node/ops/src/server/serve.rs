@@ -6,6 +6,7 @@
 //! waits for busy ones, and cuts those that are left at the deadline.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ use super::linger::{Left, Lingering};
 use super::listener::{Listener, Stream};
 use super::metrics::ServerMetrics;
 use super::observe::TimeUp;
-use super::peer::Peer;
+use super::peer::{OnPrimaryPort, Peer};
 use super::timed::{Patience, Shared, Timed};
 use super::tls::TlsAcceptor;
 use castor_config::Http;
@@ -78,6 +79,8 @@ pub struct Options {
     pub tls: Option<TlsAcceptor>,
     /// Whether answers ask the client to close the connection.
     pub closing: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// Whether a connection from this address is closed before the TLS handshake.
+    pub turns_away: Option<Arc<dyn Fn(IpAddr) -> bool + Send + Sync>>,
     /// Metrics.
     pub metrics: ServerMetrics,
 }
@@ -164,6 +167,7 @@ async fn accept(
                 address,
                 tls: options.tls.is_some(),
             },
+            is_primary: listener.is_primary,
             router: router.clone(),
             options: Arc::clone(&options),
             stage: stage.clone(),
@@ -221,6 +225,7 @@ impl Drop for Open {
 
 struct Connection {
     peer: Peer,
+    is_primary: bool,
     router: Router,
     options: Arc<Options>,
     stage: watch::Receiver<Stage>,
@@ -233,7 +238,10 @@ impl Connection {
         metrics.accepted.with_label_values(&[name]).inc();
         let _open = Open::count(metrics.open(name));
         let ended = metrics.ended.clone();
+        let turns_away = self.options.turns_away.as_ref().zip(self.peer.ip());
+        let is_turned_away = turns_away.is_some_and(|(turns_away, ip)| turns_away(ip));
         let result = match (stream, self.options.tls.clone()) {
+            (_, Some(_)) if is_turned_away => Err("starting"),
             (Stream::Tcp(stream), Some(tls)) => {
                 match tokio::time::timeout(self.options.limits.head, tls.accept(stream)).await {
                     Ok(Ok(stream)) => self.serve(stream).await,
@@ -265,9 +273,12 @@ impl Connection {
         let router = self.router.clone();
         let options = Arc::clone(&self.options);
         let stage = self.stage.clone();
-        let peer = self.peer;
+        let (peer, is_primary) = (self.peer, self.is_primary);
         let state = shared.clone();
-        let service = service_fn(move |request: Request<Incoming>| {
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            if is_primary {
+                request.extensions_mut().insert(OnPrimaryPort);
+            }
             let guard = state.enter();
             let answer = answer(router.clone(), request, peer, Arc::clone(&options));
             let stage = stage.clone();

@@ -48,7 +48,7 @@ impl RequestContext<'_> {
             _ => return self.no_proxy_ticket(None, target, ProxyOutcome::not_recognized()),
         };
         log_ticket(&id.masked());
-        let session = match self.sso.tickets.proxy_session(&id).await {
+        let session = match self.sso.tickets.proxy_session(&id, self.retry()).await {
             FoundProxy::Live(session) => session,
             FoundProxy::Gone => {
                 return self.no_proxy_ticket(None, target, ProxyOutcome::not_recognized());

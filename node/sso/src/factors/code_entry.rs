@@ -2,18 +2,24 @@
 
 use castor_factors::recovery::CodeHash;
 
+use super::kinds::Judged;
 use super::metrics::{DAY_PASS, PASS, RECOVERY};
-use super::{Factors, Record, Shown};
+use super::{Factors, Record, Shown, without_quorum};
+use castor_cluster::tickets::Deciders;
+use castor_ops::audit::Action;
 use castor_services::factors::Factor;
 
 impl Factors {
     /// Judges a code from an app, or a recovery code. `attempt` is the id of the sign-in: the same request, sent again,
     /// gets the same answer.
-    pub async fn check(&self, record: &Record, typed: &str, attempt: &str) -> Shown {
+    pub async fn check(&self, record: &Record, typed: &str, attempt: &str) -> Judged {
+        let deciders = self.without_quorum.deciders();
         let key = self.recovery_key(record.hashed_for());
         let recovery = record.recovery_code(typed, &key);
         let is_recovery = recovery.is_some();
-        let shown = self.judge(record, (typed, recovery), attempt).await;
+        let shown = self
+            .judge(record, (typed, recovery), attempt, &deciders)
+            .await;
         let code = Factor::Code.names().shown;
         let what = match shown {
             Shown::DayPass { .. } => DAY_PASS,
@@ -25,7 +31,11 @@ impl Factors {
             _ => code,
         };
         self.count_shown(what, shown);
-        shown
+        let noted = (shown == Shown::Right && deciders != Deciders::Voters).then(|| {
+            self.without_quorum.count_accepted(&record.person);
+            (Action::AcceptedWithoutQuorum, without_quorum::NOTE)
+        });
+        Judged { shown, noted }
     }
 
     async fn judge(
@@ -33,11 +43,16 @@ impl Factors {
         record: &Record,
         (typed, recovery): (&str, Option<CodeHash>),
         attempt: &str,
+        deciders: &Deciders,
     ) -> Shown {
         let admitted = match self.throttle.admit_code(&record.person) {
             Ok(admitted) => admitted,
             Err(throttled) => return Shown::Throttled(throttled.seconds),
         };
+        let has_quorum = *deciders == Deciders::Voters;
+        if !has_quorum && !self.without_quorum.take_guess(&record.person) {
+            return Shown::NotNow;
+        }
         let key = self.recovery_key(record.hashed_for());
         let shown = match recovery {
             _ if record.is_pass(typed, &key, self.tickets.date_now()) => Shown::Pass,
@@ -45,7 +60,10 @@ impl Factors {
             None => match self.check_day_pass(record, typed).await {
                 Some(shown) => shown,
                 None if record.is_off() => Shown::Off,
-                None => self.check_code(&record.apps, typed, attempt).await,
+                None => {
+                    self.check_code(&record.apps, typed, attempt, deciders)
+                        .await
+                }
             },
         };
         match shown {
@@ -60,7 +78,8 @@ impl Factors {
             }
             Shown::Wrong | Shown::ClockOff(_) => {
                 // Without factors there is nothing to guess.
-                let is_counted = !record.is_guarded() || self.count_wrong(&record.person).await;
+                let is_counted =
+                    !record.is_guarded() || !has_quorum || self.count_wrong(&record.person).await;
                 admitted.failed().await;
                 if !is_counted {
                     // *Security*: whoever learns that a code was wrong has made a guess.

@@ -15,6 +15,7 @@
 //! | [`operators`] | what operators do: look, reset, import |
 //! | [`day_pass`] | the pass for a day |
 //! | [`tokens`] | the list of hardware tokens |
+//! | [`without_quorum`] | codes and passkeys while the MFA quorum is lost |
 //! | [`metrics`], [`mails`] | what is counted; mails to people |
 
 mod code_entry;
@@ -30,6 +31,7 @@ pub mod record;
 mod recovery;
 mod store;
 pub mod tokens;
+pub mod without_quorum;
 
 use std::sync::Arc;
 
@@ -47,6 +49,7 @@ use castor_services::factors::Factor;
 use kinds::duo::calls::HealthChecks;
 use metrics::{Counters, DuoOutcome, Met};
 use owners::{BINDING_MAX, Renumbered};
+use without_quorum::WithoutQuorum;
 
 pub use owners::source_of;
 pub use owners::{NotMoved, Whose};
@@ -66,6 +69,7 @@ pub struct Factors {
     /// Turns of those whose owners are being noted.
     binding: Arc<Semaphore>,
     duo_checks: Arc<HealthChecks>,
+    without_quorum: WithoutQuorum,
 }
 
 /// Why nothing can be said about a person's factors.
@@ -123,6 +127,7 @@ impl Factors {
         metrics: &Registry,
     ) -> prometheus::Result<Self> {
         Ok(Self {
+            without_quorum: WithoutQuorum::register(tickets.clone(), metrics)?,
             documents,
             tickets,
             throttle,
@@ -134,6 +139,11 @@ impl Factors {
             binding: Arc::new(Semaphore::new(BINDING_MAX)),
             duo_checks: Arc::default(),
         })
+    }
+
+    /// Whether this node accepts codes and passkeys without the MFA quorum.
+    pub fn without_quorum(&self) -> &WithoutQuorum {
+        &self.without_quorum
     }
 
     /// Counts what a person meets at a sign-in.

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::{Factors, Unreadable};
 use castor_cluster::documents::{Change, ChangeRefusal, Seen};
-use castor_cluster::tickets::UsedOnce;
+use castor_cluster::tickets::{Deciders, UsedOnce};
 
 /// How often a change begins anew because others were faster, and how long it leaves them for that.
 const ATTEMPTS: usize = 40;
@@ -146,7 +146,11 @@ impl Factors {
         let present = self.tickets.date_now() / 1000 / STEP_SECONDS;
         // Two nodes may be in different steps. Both need both, so one of them fails.
         for step in [present, present + 1] {
-            match self.tickets.use_once(what, step, by).await {
+            match self
+                .tickets
+                .use_once(what, step, by, &Deciders::Voters)
+                .await
+            {
                 UsedOnce::Won => {}
                 not_won => return not_won,
             }

@@ -20,6 +20,7 @@ use super::record::NotAdded;
 use super::{CASTOR, Factors, Pass, Record, Shown, Unreadable};
 use castor_authn::spelling::folded;
 use castor_cluster::documents::{Change, ChangeRefusal, SECOND_FACTOR, Seen};
+use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
 use castor_config::clock;
 use castor_config::words::hexadecimal;
 use castor_services::factors::Factor;
@@ -378,12 +379,42 @@ impl Factors {
         self.revise_kept(place(serial), by, || None, forget).await
     }
 
+    /// Without the quorum the clock of a token cannot change, so its code is used up as a value that outlives it.
+    async fn use_token_step(
+        &self,
+        serial: &str,
+        (step, step_seconds): (u64, u32),
+        ahead: i64,
+        attempt: &str,
+        deciders: &Deciders,
+    ) -> Shown {
+        let shown_at = step.saturating_add_signed(-ahead) * u64::from(step_seconds) * 1000;
+        let since = shown_at.saturating_sub(VALUE_LIFE_MAX_MS / 2);
+        let (what, span) = (
+            format!("token {serial} {step}"),
+            (since, since + VALUE_LIFE_MAX_MS),
+        );
+        match self
+            .tickets
+            .use_value_once(what.as_bytes(), span, attempt, deciders)
+            .await
+        {
+            UsedOnce::Won => {
+                self.without_quorum.record_token_step(serial, step);
+                Shown::Right
+            }
+            UsedOnce::Lost => Shown::Wrong,
+            UsedOnce::Undecided => Shown::NotNow,
+        }
+    }
+
     /// Judges the code of a token, which an app with the id `held_as` stands for, and uses it up.
     pub(super) async fn check_token(
         &self,
         (serial, held_as): (&str, &str),
         typed: &str,
         attempt: &str,
+        deciders: &Deciders,
     ) -> Shown {
         let date = self.tickets.date_now();
         let now = clock::timestamp(date);
@@ -392,13 +423,28 @@ impl Factors {
             Ok(_) => return Shown::Wrong,
             Err(_) => return Shown::NotNow,
         };
+        let last_here = self.without_quorum.last_token_step(serial);
         let check = |kept: &StoredToken| {
-            let token = kept.token.as_ref();
-            token.map_or(Checked::Wrong, |token| token.check(&kept.clock, typed, now))
+            let (token, mut clock) = (kept.token.as_ref(), kept.clock);
+            clock.last = clock.last.max(last_here);
+            token.map_or(Checked::Wrong, |token| token.check(&clock, typed, now))
         };
         // Nearly all codes that are wrong end here, without a change.
         if check(&kept) == Checked::Wrong {
             return Shown::Wrong;
+        }
+        if let Some(token) = kept
+            .token
+            .as_ref()
+            .filter(|_| *deciders != Deciders::Voters)
+        {
+            // The last step is claimed again, so that the same attempt wins twice.
+            let Checked::Right(clock) = token.check(&kept.clock, typed, now) else {
+                return Shown::Wrong;
+            };
+            let step = (clock.last.unwrap_or(0), token.shape().1);
+            let used = self.use_token_step(serial, step, kept.clock.ahead, attempt, deciders);
+            return used.await;
         }
         let attempt = digest(attempt);
         let judge = |kept: &mut Option<StoredToken>| {

@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::issuer::Issuer;
 use crate::sign_in::request::{HttpRequest, RequestContext};
 use crate::sign_in::target::LoginRefusal;
-use castor_cluster::tickets::{UsedOnce, VALUE_LIFE_MAX_MS};
+use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
 use castor_config::clock;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
@@ -166,7 +166,7 @@ impl RequestContext<'_> {
         let tickets = &self.sso.tickets;
         let attempt = &self.client.request_id;
         match tickets
-            .use_value_once(what.as_bytes(), (since, until), attempt)
+            .use_value_once(what.as_bytes(), (since, until), attempt, &Deciders::Voters)
             .await
         {
             UsedOnce::Won => Ok(Ok(())),

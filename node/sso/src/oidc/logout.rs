@@ -102,7 +102,7 @@ impl RequestContext<'_> {
         let session = match session {
             Found::Live(session) => session,
             Found::Gone => return false,
-            Found::Undecided => return true,
+            Found::Unplaced | Found::Undecided => return true,
         };
         // Not by `sid`: that changes when somebody types the password again.
         !wish.hint.as_ref().is_some_and(|(client, subject)| {

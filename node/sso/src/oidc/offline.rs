@@ -38,7 +38,7 @@ impl RequestContext<'_> {
     /// The session of a grant. If no browser has it, the person is as the sources know them now. No source knows
     /// somebody without an account.
     pub(super) async fn holder_now(&self, grant: Grant) -> Holder {
-        let mut session = match self.sso.tickets.holder(grant).await {
+        let mut session = match self.sso.tickets.holder(grant, self.retry()).await {
             Holder::Live(session)
                 if session.offline.is_some() && session.tgt.handler != upstream::HANDLER =>
             {

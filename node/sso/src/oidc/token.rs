@@ -294,7 +294,7 @@ impl Oidc {
         if !client.terms.grants.contains(&GrantType::RefreshToken) {
             return Err(refused("its definition gives no refresh tokens any more"));
         }
-        let until = match context.sso.tickets.grant_ends(grant).await {
+        let until = match context.sso.tickets.grant_ends(grant, context.retry()).await {
             Ok(Some(until)) => until,
             Ok(None) => return Err(refused("its grant has ended")),
             Err(_) => return Err(Error::TemporarilyUnavailable),

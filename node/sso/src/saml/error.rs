@@ -83,7 +83,7 @@ async fn person(context: &RequestContext<'_>) -> Option<String> {
     };
     match context.sso.tickets.session(&id).await {
         Found::Live(session) => Some(session.tgt.principal.id),
-        Found::Gone | Found::Undecided => None,
+        Found::Gone | Found::Unplaced | Found::Undecided => None,
     }
 }
 

@@ -163,6 +163,14 @@ impl Saml {
             }
             // The session that the application means has ended before, which is what it wants.
             Found::Live(_) | Found::Gone => Outcome::default(),
+            // A missing member may have it. The tombstone ends it there when the partition heals.
+            Found::Unplaced if asked.is_proven => {
+                match context.end(&presented, Way::Browser, None).await {
+                    Ok(outcome) => outcome,
+                    Err(_) => return context.error(ErrorKind::Unready),
+                }
+            }
+            Found::Unplaced => return context.ask_about(&asked, received.relay_state.as_deref()),
             Found::Undecided => return context.error(ErrorKind::Unready),
         };
         let ended = outcome.had_session();

@@ -107,9 +107,11 @@ impl RequestContext<'_> {
         let Some(id) = presented.held() else {
             return Ok(Outcome::default());
         };
-        let principal = match self.sso.tickets.session(id).await {
+        let found = self.sso.tickets.session(id).await;
+        let is_unplaced = matches!(found, Found::Unplaced | Found::Undecided);
+        let principal = match found {
             Found::Live(session) => Some(session.tgt.principal),
-            Found::Gone | Found::Undecided => None,
+            Found::Gone | Found::Unplaced | Found::Undecided => None,
         };
         let ended = self.sso.tickets.end_session(id).await?;
         if ended.existed {
@@ -122,7 +124,7 @@ impl RequestContext<'_> {
             };
             self.audit(Action::TicketGrantingTicketDestroyed, who, what);
         }
-        let partial = ended.existed && ended.missing > 0;
+        let partial = (ended.existed || is_unplaced) && ended.missing > 0;
         let end = SessionEnd {
             principal: principal.clone(),
             visited: ended.visited,

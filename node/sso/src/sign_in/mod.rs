@@ -21,6 +21,7 @@ pub(crate) mod credentials;
 mod factor_mail;
 pub(crate) mod factor_policy;
 pub(crate) mod front_logout;
+pub mod hand_back;
 pub(crate) mod institution;
 pub mod login;
 pub(crate) mod logout;
@@ -53,6 +54,7 @@ use castor_upstream::Upstreams;
 use castor_web::Web;
 use castor_web::cookies::CookieJar;
 use castor_web::pin::Pins;
+use hand_back::HandBack;
 use target::Protocol;
 use under_way::UnderWay;
 
@@ -103,6 +105,7 @@ pub struct Sso {
     prefix: String,
     patient: Semaphore,
     under_way: UnderWay,
+    hand_back: HandBack,
 }
 
 /// What [`Sso`] is made of.
@@ -132,6 +135,8 @@ pub struct Parts {
     pub slo: Slo,
     /// Permits for requests that go on after their client has disconnected.
     pub under_way: UnderWay,
+    /// Counts requests that are handed back to the reverse proxy.
+    pub hand_back: HandBack,
 }
 
 impl Sso {
@@ -156,6 +161,7 @@ impl Sso {
             prefix,
             patient: Semaphore::new(PATIENT),
             under_way: parts.under_way,
+            hand_back: parts.hand_back,
         }
     }
 
@@ -173,6 +179,7 @@ impl Sso {
             consents::TELLS,
             login::upstream::KNOWN_AS,
             login::passkey::KNOWN_AS,
+            login::challenge::KNOWN_AS,
         ];
         let known: Vec<&str> = of_factors.chain(own).collect();
         self.tickets.reads(&known);

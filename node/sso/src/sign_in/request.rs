@@ -15,8 +15,9 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request};
 use tokio::runtime::Handle;
 use tracing::Instrument as _;
 
-use super::Sso;
 use super::under_way::Permit;
+use super::{Sso, hand_back};
+use castor_cluster::tickets::Retry;
 use castor_config::clock;
 use castor_config::types::SignInProtocol;
 use castor_ops::audit::{self, Action, Event, Why};
@@ -144,11 +145,12 @@ pub async fn identify(State(sso): State<Arc<Sso>>, mut request: Request, next: N
             started: client.began,
             status: None,
         };
+        let hand_back = hand_back::status_of(request.headers());
         let method = request.method();
         let serves = sso.serves()
             || answers_unready(&sso, method, endpoint)
             || (is_form(&sso, method, endpoint) && sso.serves_soon().await);
-        let response = if serves {
+        let mut response = if serves {
             let keep = sso.under_way(method, endpoint);
             request.extensions_mut().insert(client);
             match keep {
@@ -163,6 +165,7 @@ pub async fn identify(State(sso): State<Arc<Sso>>, mut request: Request, next: N
             };
             context.error(ErrorKind::Unready)
         };
+        sso.hand_back.apply(hand_back, &mut response);
         finish.status = Some(response.status());
         response
     };
@@ -421,6 +424,11 @@ impl RequestContext<'_> {
         headers.insert(header::LOCATION, location);
         headers::of_any(headers, self.client.https);
         response
+    }
+
+    /// Whether another node gets this request if this one answers 503.
+    pub fn retry(&self) -> Retry {
+        hand_back::retry_of(self.headers)
     }
 
     /// The cookie of the session.

@@ -16,13 +16,14 @@ use crate::util::sites::{browser, hidden};
 pub(super) const WRONG: &str = "12345";
 
 /// Types a code at a sign-in of its own.
-async fn type_in(node: &Node, code: &str) -> Shown {
+pub(super) async fn type_in(node: &Node, code: &str) -> Shown {
     let factors = node.sso.factors.as_ref().unwrap();
     let attempt = node.sso.rng.bytes::<16>().map(char::from);
     let attempt = String::from_iter(attempt);
     factors
         .check(&record(node, "casuser"), code, &attempt)
         .await
+        .shown
 }
 
 /// Ends the pause after wrong codes.
@@ -136,5 +137,5 @@ async fn without_most_voters_no_record_changes_and_no_guess_has_an_answer() {
     let mut jane = record(node, "casuser");
     let secret = Secret::new(&node.sso.rng.bytes());
     jane.apps.push(factors.new_app("Phone", 0, &secret));
-    assert_eq!(factors.check(&jane, WRONG, "1").await, Shown::NotNow);
+    assert_eq!(factors.check(&jane, WRONG, "1").await.shown, Shown::NotNow);
 }

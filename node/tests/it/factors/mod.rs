@@ -17,6 +17,7 @@ mod refused;
 mod resets;
 mod tokens;
 mod ways;
+mod without_quorum;
 
 use castor_factors::totp::{STEP_SECONDS, Secret};
 use castor_sso::factors::Record;

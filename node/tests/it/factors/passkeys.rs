@@ -56,7 +56,7 @@ async fn cluster_for(allowed: &'static str) -> (Cluster, Arc<Directory>) {
     (cluster, directory)
 }
 
-async fn cluster() -> (Cluster, Arc<Directory>) {
+pub(super) async fn cluster() -> (Cluster, Arc<Directory>) {
     cluster_for(r#"["*"]"#).await
 }
 

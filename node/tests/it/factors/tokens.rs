@@ -54,7 +54,10 @@ fn shown(node: &Node, described: &Value, later: i64) -> String {
 
 async fn check(node: &Node, person: &str, code: &str, attempt: &str) -> Shown {
     let factors = node.sso.factors.as_ref().unwrap();
-    factors.check(&record(node, person), code, attempt).await
+    factors
+        .check(&record(node, person), code, attempt)
+        .await
+        .shown
 }
 
 #[tokio::test]
@@ -198,6 +201,21 @@ async fn a_code_counts_once_for_whoever_has_the_token() {
         asked.body.contains("Ask the help desk for a pass"),
         "{asked:?}"
     );
+}
+
+#[tokio::test]
+async fn without_the_quorum_a_code_uses_up_itself_and_earlier_ones() {
+    let cluster = cluster(&[]).await;
+    let node = &cluster.nodes[0];
+    give(node, "T0001", "casuser").await;
+    node.share(&[("factors.accept_without_quorum", "true")])
+        .await;
+    node.lose_quorum().await;
+    let token = described(6, 30, "SHA-1");
+    let (earlier, later) = (shown(node, &token, 0), shown(node, &token, 30));
+    assert_eq!(check(node, "casuser", &later, "one").await, Shown::Right);
+    assert_eq!(check(node, "casuser", &later, "two").await, Shown::Wrong);
+    assert_eq!(check(node, "casuser", &earlier, "3").await, Shown::Wrong);
 }
 
 #[tokio::test]

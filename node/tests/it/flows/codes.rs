@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use castor_cluster::tickets::UsedOnce;
+use castor_cluster::tickets::{Deciders, UsedOnce};
 use castor_proto::ids::NodeName;
 
 use crate::util::{Cluster, Options};
@@ -37,7 +37,9 @@ async fn enter(cluster: &Cluster, node: usize, what: &str, attempt: &str) -> Use
 
 async fn enter_of(cluster: &Cluster, node: usize, what: &str, step: u64, by: &str) -> UsedOnce {
     let tickets = &cluster.nodes[node].sso.tickets;
-    tickets.use_once(what.as_bytes(), step, by).await
+    tickets
+        .use_once(what.as_bytes(), step, by, &Deciders::Voters)
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

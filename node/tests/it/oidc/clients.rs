@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_cluster::tickets::UsedOnce;
+use castor_cluster::tickets::{Deciders, UsedOnce};
 use castor_oidc::jwk::Jwk;
 use castor_oidc::jws::{Kind, sign};
 use serde_json::json;
@@ -76,7 +76,11 @@ async fn decide(stage: &Stage) {
     let begin = tickets.date_now();
     let span = (begin, begin + 60_000);
     let deciding = async {
-        while tickets.use_value_once(b"first", span, "any").await == UsedOnce::Undecided {
+        while tickets
+            .use_value_once(b"first", span, "any", &Deciders::Voters)
+            .await
+            == UsedOnce::Undecided
+        {
             tokio::task::yield_now().await;
         }
     };

@@ -68,6 +68,17 @@ async fn somebody_returns_to_another_node_and_the_application_gets_their_account
 }
 
 #[tokio::test]
+async fn a_login_needs_no_mfa_quorum() {
+    let stage = Stage::with(&[oidc("a", ACCOUNTS)]).await;
+    stage.cluster.nodes[0].lose_quorum().await;
+    let mut browser = Browser::new();
+    let away = stage.leave(&mut browser, "a", LOGIN).await;
+    let callback = stage.confirm("a", &away, &json!({ "upn": "casuser@example.edu" }));
+    let back = browser.get(stage.node(0), &callback).await;
+    assert!(stage.validated(&back).await.contains("<cas:user>casuser<"));
+}
+
+#[tokio::test]
 async fn the_answer_of_one_provider_does_not_count_for_another() {
     let stage = Stage::with(&[oidc("a", STRANGERS), oidc("b", STRANGERS)]).await;
     let mut browser = Browser::new();

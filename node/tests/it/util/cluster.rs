@@ -13,10 +13,10 @@ use castor_config::clock::Rng;
 use castor_config::{Settings, Shared};
 use castor_documents::Id;
 use castor_node::app::assembly::Assembly;
-use castor_proto::ids::Member;
+use castor_proto::ids::{Member, NodeName};
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::{Handle, NetEvent, Readiness};
-use castor_replication::engine::GossipMember;
+use castor_replication::engine::{GossipMember, Quorum, Tuning};
 use castor_sso::oidc::Oidc;
 use castor_sso::saml::Saml;
 use castor_sso::sign_in::Sso;
@@ -71,6 +71,27 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    /// Changes the configuration until the next reload.
+    pub(crate) fn reconfigure(&self, change: impl FnOnce(&mut castor_config::Config)) {
+        let mut config = (*self.sso.config.load_full()).clone();
+        change(&mut config);
+        self.sso.config.store(config);
+    }
+
+    /// Adds two voters that do not exist, as if two of three nodes had died.
+    pub(crate) async fn lose_quorum(&self) {
+        let voters = ["n1", "gone1", "gone2"].map(|name| NodeName::parse(name).unwrap());
+        self.reconfigure(|config| config.factors.voters = voters.to_vec());
+        self.handle.tune(Tuning {
+            voters: voters.to_vec(),
+            entries_max: 1_000,
+            tell_expired: false,
+            longest_life_ms: 0,
+        });
+        let is_lost = || self.handle.reachability().quorum == Quorum::Lost;
+        until("the quorum is lost", is_lost).await;
+    }
+
     /// Puts settings of the cluster into force, written as in the file.
     pub(crate) async fn share(&self, settings: &[(&str, &str)]) {
         if let Some(documents) = &self.documents {

@@ -12,8 +12,8 @@ use crate::language::LanguageWishes;
 pub struct PasskeyPart {
     /// For the browser: JSON in which no text ends a `script` element.
     pub options: String,
-    /// The date of the page in milliseconds since 1970, which comes back with the answer.
-    pub date: u64,
+    /// When and for which nodes the challenge was issued. It comes back with the answer.
+    pub date: String,
     /// Whether the browser offers passkeys in the field for the user name, too.
     pub autofills: bool,
 }
@@ -46,7 +46,7 @@ impl PasskeyPart {
     pub(super) fn context(&self) -> Value {
         context! {
             options => Value::from_safe_string(self.options.clone()),
-            date => self.date,
+            date => self.date.as_str(),
             autofills => self.autofills,
         }
     }

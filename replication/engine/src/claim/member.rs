@@ -55,12 +55,14 @@ impl Engine {
             if self.own() >= late && self.clock.is_sound() {
                 return Vote::Refused(Refusal::Expired);
             }
-            if let Some(refusal) = held.once.and_then(|once| self.once_refusal(once)) {
+            if let Some(refusal) = self.once_refusal(held, ask) {
                 return Vote::Refused(refusal);
             }
         }
         let own = self.own();
-        self.singles.vote(key, &self.config.me, ask, own)
+        let vote = self.singles.vote(key, &self.config.me, ask, own);
+        self.mark_if_used(key);
+        vote
     }
 
     pub(crate) fn learn_decided(
@@ -84,5 +86,6 @@ impl Engine {
             Ok(false) => {}
             Err(()) => self.decided_conflict(key),
         }
+        self.mark_if_used(&key);
     }
 }

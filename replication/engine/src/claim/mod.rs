@@ -405,7 +405,9 @@ impl Engine {
     // ---- votes --------------------------------------------------------------------------------
 
     pub(super) fn answered(&mut self, from: &Member, rpc: u64, vote: Vote) {
-        if let Some(op) = self.claims.remove(rpc) {
+        // Rule 41 relies on the deadline. The timer ends the claim, but after a pause it fires after this input.
+        let now = self.now.mono;
+        if let Some(op) = self.claims.remove_if(rpc, |op| now <= op.deadline) {
             self.claim_take_vote(rpc, op, from, vote);
         }
     }

@@ -7,12 +7,14 @@ mod code_once;
 mod convergence;
 mod idle;
 mod lag;
+mod last_resort;
 mod no_resurrection;
 mod nothing_lost;
 mod places;
 mod refresh_tokens;
 mod single_use;
 mod stamps;
+mod unknown;
 
 pub(crate) use convergence::has_healed;
 
@@ -56,7 +58,7 @@ pub trait Invariant {
 }
 
 /// The names of all invariants.
-pub const NAMES: [&str; 11] = [
+pub const NAMES: [&str; 13] = [
     "single_use",
     "code_once",
     "no_resurrection",
@@ -68,6 +70,8 @@ pub const NAMES: [&str; 11] = [
     "lag",
     "places",
     "refresh_tokens",
+    "unknown",
+    "last_resort",
 ];
 
 /// All invariants, for one run.
@@ -84,5 +88,7 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Invariant>> {
         Box::new(lag::Lag::new(plan)),
         Box::new(places::Places),
         Box::new(refresh_tokens::RefreshTokens),
+        Box::new(unknown::Unknown),
+        Box::new(last_resort::LastResort),
     ]
 }

@@ -1,7 +1,7 @@
 //! People who use one-time codes. Others have seen the code and are as fast, and a proxy sends requests again. The same happens
 //! with other values that nobody has issued.
 
-use castor_engine::{Code, Command, Once, Value};
+use castor_engine::{Code, Command, Deciders, Once, Value};
 use castor_proto::ids::ClaimId;
 
 use super::{Step, Workload};
@@ -62,6 +62,7 @@ impl Workload {
         };
         let command = Command::UseOnce {
             once,
+            deciders: Deciders::Voters,
             claim: ClaimId(u128::from(attempt).to_le_bytes()),
         };
         self.ask(world, node, command, What::UseCode(code, attempt));

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use castor_engine::{
-    ClaimOutcome, Code, Command, Destroyed, Input, NewReusable, NewSingleUse, Once, Refreshed,
-    Reply,
+    ClaimOutcome, Code, Command, Deciders, Destroyed, Input, NewReusable, NewSingleUse, Once,
+    Refreshed, Reply,
 };
 use castor_proto::delta::DestroyReason;
 use castor_proto::ids::{ClaimId, NodeName};
@@ -168,8 +168,17 @@ impl World {
 
     /// Starts to use a code or another value that nobody has issued, without waiting for the answer.
     pub fn start_once(&mut self, i: usize, once: Once, claim: u8) -> u64 {
-        let claim = ClaimId([claim; 16]);
-        self.command(i, Command::UseOnce { once, claim })
+        self.start_once_by(i, once, Deciders::Voters, claim)
+    }
+
+    /// The same with these deciders.
+    pub fn start_once_by(&mut self, i: usize, once: Once, deciders: Deciders, claim: u8) -> u64 {
+        let command = Command::UseOnce {
+            once,
+            deciders,
+            claim: ClaimId([claim; 16]),
+        };
+        self.command(i, command)
     }
 
     /// Shows a refresh token and waits for the number of the next one; `None` if that ends the grant, or it has ended.

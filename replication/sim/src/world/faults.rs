@@ -53,6 +53,9 @@ impl World {
         config.zone.clone_from(&self.zones[i]);
         config.voters.clone_from(&self.voters[i]);
         config.step_ms = self.step_ms;
+        if self.expects_all {
+            config.expect = self.nodes.len();
+        }
         config.repeated_ms = self.repeated_ms;
         let stats = Arc::new(Stats::default());
         self.stats.push(Arc::clone(&stats));
@@ -78,6 +81,10 @@ impl World {
         self.nodes[i] = Some(node);
         self.frozen.remove(&i);
         self.input(i, Input::Tick);
+        self.fetch_vote_reports_later(i, self.lives);
+        if self.silent_seeds_refuse {
+            self.count_seeds(i);
+        }
         for other in 0..self.nodes.len() {
             self.relink(i, other);
             self.relink(other, i);
@@ -253,6 +260,12 @@ impl World {
         for i in 0..self.nodes.len() {
             self.disturb_node(i, self.now);
         }
+    }
+
+    /// How long no link of a node has been cut or mended, and no node has started or stopped.
+    pub fn unchanged_for(&self, i: usize) -> u64 {
+        let last = self.disturbed[i].iter().max();
+        self.now.saturating_sub(last.copied().unwrap_or(0))
     }
 
     /// How long nothing has disturbed two nodes and their link; 0 while something does.

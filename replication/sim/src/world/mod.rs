@@ -8,6 +8,7 @@ mod ask;
 mod faults;
 mod network;
 mod node;
+mod notices;
 mod query;
 mod story;
 
@@ -68,6 +69,10 @@ enum Happening {
     },
     /// Gossip brings news about the time of the others and the upgrade.
     Clocks { at: usize },
+    /// Gossip brings the notices of the others.
+    Notices { at: usize },
+    /// A node asks for the vote reports that it wants.
+    VoteReports { at: usize, life: Life },
     /// A request to a process that was stopped.
     Ask {
         node: usize,
@@ -163,6 +168,12 @@ pub struct World {
     pub voters: Vec<Vec<NodeName>>,
     /// Length of a step of one-time codes, milliseconds.
     pub step_ms: u64,
+    /// Whether nodes expect the whole cluster from their next start on.
+    pub expects_all: bool,
+    /// Whether a seed that has not answered counts as one that has refused.
+    pub silent_seeds_refuse: bool,
+    /// Whether voters ask for vote reports from their next start on. An older release does not.
+    pub recovers_votes: bool,
     /// How long a refresh token that was replaced still gets its successor, milliseconds.
     pub repeated_ms: u64,
     /// A node that is linked but that gossip has not met.
@@ -233,6 +244,9 @@ impl World {
             zones: vec![None; size],
             voters: vec![(0..size.min(VIEW_MAX)).map(Self::name).collect(); size],
             step_ms: 30_000,
+            expects_all: false,
+            silent_seeds_refuse: false,
+            recovers_votes: false,
             repeated_ms: 60_000,
             unmet: None,
             replies: BTreeMap::new(),
@@ -351,11 +365,14 @@ impl World {
             self.replies.insert(number, reply);
         }
         let life = node.life;
-        let (mut outlasted, mut says) = (false, false);
+        let (mut outlasted, mut says, notice) = (false, false, node.notice);
         while node.told < node.events.len() {
             let event = &node.events[node.told];
             outlasted |= matches!(event, Event::Outlasted);
             says |= matches!(event, Event::Upgrade(_));
+            if let Event::Notice(notice) = event {
+                node.notice = Some(*notice);
+            }
             node.told += 1;
             self.story.line(self.now, || format!("node {i}: {event:?}"));
         }
@@ -365,6 +382,9 @@ impl World {
             says = true;
         }
         let wanted = node.engine.next_wake();
+        if node.notice != notice {
+            self.spread_notice();
+        }
         self.wake_at(i, life, wanted);
         for (to, message) in mail {
             if let (true, PeerMessage::Subscribe { nonce, .. }) = (self.watched, &message) {
@@ -417,6 +437,8 @@ impl World {
             Happening::Deliver { to, .. } => *to,
             Happening::Link { at, .. }
             | Happening::Gossip { at, .. }
+            | Happening::Notices { at }
+            | Happening::VoteReports { at, .. }
             | Happening::Clocks { at } => *at,
         };
         match self.frozen.get(&target) {
@@ -450,6 +472,10 @@ impl World {
             } if self.lives_at(at, life) => self.change_link(at, to, change),
             Happening::Gossip { at, alone } if self.nodes[at].is_some() => self.gossip(at, alone),
             Happening::Clocks { at } => self.gossip_clocks(at),
+            Happening::Notices { at } => self.gossip_notices(at),
+            Happening::VoteReports { at, life } if self.lives_at(at, life) => {
+                self.fetch_vote_reports(at, life);
+            }
             Happening::Ask {
                 node,
                 life,

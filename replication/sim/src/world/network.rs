@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use castor_engine::{GossipMember, Input};
+use castor_engine::{GossipMember, Input, Seeds};
 use castor_proto::codec;
 use castor_proto::ids::Member;
 use castor_proto::message::{Ask, Lane, PeerMessage};
@@ -273,15 +273,24 @@ impl World {
         }
     }
 
-    /// Counts the seeds that have not answered since the node started.
-    fn count_seeds(&mut self, at: usize) {
-        let Some(life) = self.nodes[at].as_ref().map(|node| node.life) else {
-            return;
+    /// How many other nodes have answered since this one started.
+    pub fn count_met(&self, at: usize) -> usize {
+        let life = self.nodes[at].as_ref().map_or(0, |node| node.life);
+        let all = 0..self.nodes.len();
+        all.filter(|to| self.up.contains(&(at, *to, life))).count()
+    }
+
+    /// Tells a node how many seeds have not answered since it started.
+    pub(super) fn count_seeds(&mut self, at: usize) {
+        let nodes = self.nodes.len() - 1;
+        let silent = nodes - self.count_met(at);
+        let seeds = Seeds {
+            nodes,
+            silent,
+            refused: if self.silent_seeds_refuse { silent } else { 0 },
+            resolving: false,
         };
-        let met = (0..self.nodes.len())
-            .filter(|to| self.up.contains(&(at, *to, life)))
-            .count();
-        self.input(at, Input::SilentSeeds(self.nodes.len() - 1 - met));
+        self.input(at, Input::Seeds(seeds));
     }
 
     // ---- gossip -------------------------------------------------------------------------------
@@ -331,6 +340,7 @@ impl World {
             node.heard.clone_from(&members);
         }
         self.input(at, Input::Gossip(members));
+        self.gossip_notices(at);
     }
 
     /// What gossip tells a node when others have news about their time or the upgrade. The list of nodes

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use castor_engine::{
-    Engine, Event, GossipMember, HostClock, Input, Now, Output, Reply, Stats, Store,
+    Engine, Event, GossipMember, HostClock, Input, Notice, Now, Output, Reply, Stats, Store,
 };
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::PeerMessage;
@@ -41,6 +41,10 @@ pub struct Node {
     pub wire: WireVersion,
     /// What it tells the others about its time.
     pub(super) clock: Option<HostClock>,
+    /// Its latest notice.
+    pub(super) notice: Option<Notice>,
+    /// The notices that gossip has last brought it.
+    pub(super) notices: Vec<(NodeName, Notice)>,
     /// The members that gossip has last told it.
     pub(super) heard: Vec<GossipMember>,
     pub(super) mail: Vec<(Member, PeerMessage)>,
@@ -66,6 +70,8 @@ impl Node {
             voters: Vec::new(),
             wire: version::CURRENT,
             clock: None,
+            notice: None,
+            notices: Vec::new(),
             heard: Vec::new(),
             mail: Vec::new(),
             answers: Vec::new(),

@@ -577,7 +577,7 @@ fn a_silent_peer_holds_up_filling_for_a_second_at_most() {
     });
     let linked = world.now;
     world.input(1, Input::LinkUp(silent));
-    world.input(1, Input::SilentSeeds(0));
+    world.input(1, Input::Seeds(castor_engine::Seeds::default()));
     world.until("it is ready", |w| w.is_ready(1));
     assert!(world.node(1).store.find(&session).is_some());
     let waited = world.now - linked;

@@ -37,15 +37,17 @@ use castor_config::types::SignInProtocol;
 use castor_config::words::count_of;
 use castor_config::{Config, Live};
 use castor_ops::degraded::Degraded;
+use castor_ops::health::Health;
 use castor_ops::metrics::{VERSION, build, revision};
-use castor_ops::server::Peer;
+use castor_ops::server::{OnPrimaryPort, Peer};
 use castor_services::address::overshadowing;
 use castor_services::factors::Factor;
 use castor_services::file::ServiceFolder;
 use castor_web::client_ip::{self, Connection};
 
 use castor_api::doctor::{
-    About, Arrived, Certificates, Difference, Lacking, Picture, Said, Settings, SignIns, What,
+    About, Arrived, Certificates, Difference, Lacking, Picture, ProxyChoice, Said, Settings,
+    SignIns, What,
 };
 
 /// The part of the program that writes the note.
@@ -246,10 +248,10 @@ impl Doctor {
 
     /// The path on the listener for browsers that shows how a request arrived. It answers only with a token of the cluster,
     /// which `castor doctor` gets over the administration socket.
-    pub fn route(&self, prefix: &str) -> Router {
+    pub fn route(&self, prefix: &str, health: &Health) -> Router {
         Router::new()
             .route(&format!("{prefix}/doctor"), get(arrived))
-            .with_state(self.clone())
+            .with_state((self.clone(), health.clone()))
     }
 
     fn alike(&self) -> Alike {
@@ -524,7 +526,8 @@ struct Token {
 }
 
 async fn arrived(
-    State(doctor): State<Doctor>,
+    State((doctor, health)): State<(Doctor, Health)>,
+    on_primary_port: Option<Extension<OnPrimaryPort>>,
     Query(Token { token }): Query<Token>,
     peer: Option<Extension<Peer>>,
     headers: HeaderMap,
@@ -552,6 +555,12 @@ async fn arrived(
         forwarded_for: forwarded.map(|address| address.trim().to_owned()),
         https: client.https,
         request_id: client.request_id,
+        proxy_choice: match &http.primary_listen {
+            _ if on_primary_port.is_some() => Some(ProxyChoice::PrimaryPort),
+            _ if health.is_primary_checked() => Some(ProxyChoice::HealthCheck),
+            Some(_) => health.is_primary().then_some(ProxyChoice::PortUnused),
+            None => Some(ProxyChoice::Blind),
+        },
     })
     .into_response()
 }
@@ -612,7 +621,11 @@ mod tests {
                 address: PeerAddress::Tcp(([192, 0, 2, 7], 1).into()),
                 tls: true,
             });
-            let response = doctor.route("/cas").oneshot(request).await.unwrap();
+            let response = doctor
+                .route("/cas", &Health::new(node.handle.clone()))
+                .oneshot(request)
+                .await
+                .unwrap();
             let status = response.status().as_u16();
             let body = response.into_body().collect().await.unwrap().to_bytes();
             (status, serde_json::from_slice::<Arrived>(&body).ok())

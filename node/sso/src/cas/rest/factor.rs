@@ -61,7 +61,11 @@ impl RequestContext<'_> {
             self.rest_busy()
         })?;
         let request = &self.client.request_id;
-        let shown = factors.check(&record, code, request).await;
+        let judged = factors.check(&record, code, request).await;
+        if let Some((action, what)) = judged.noted {
+            self.audit(action, Some(who), what);
+        }
+        let shown = judged.shown;
         self.tell_of_code((&record, &principal.attributes), (code, shown), request);
         if shown == Shown::Right {
             self.audit(Action::SecondFactorShown, Some(who), Factor::Code.id());

@@ -78,9 +78,9 @@ impl RequestContext<'_> {
     async fn rest_session(&self, id: &str) -> Result<(TicketId, Session), Response> {
         let id = session_id(id).ok_or_else(|| self.rest_unknown())?;
         log_ticket(&id.masked());
-        match self.sso.tickets.session(&id).await {
+        match self.sso.tickets.session(&id).await.settle(self.retry()) {
             Found::Live(session) => Ok((id, *session)),
-            Found::Gone => Err(self.rest_unknown()),
+            Found::Gone | Found::Unplaced => Err(self.rest_unknown()),
             Found::Undecided => Err(self.rest_busy()),
         }
     }

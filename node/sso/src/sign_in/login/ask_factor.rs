@@ -91,7 +91,7 @@ impl RequestContext<'_> {
 
     /// Sets up a factor for a user who has just signed in without one.
     pub(super) async fn set_up(&self, asked: &LoginRequest) -> Response {
-        let session = self.session_of(&self.presented()).await.0;
+        let session = self.live_session().await;
         let Some(known) = session.and_then(|session| self.known_by(&session)) else {
             return self.form(asked, None, "");
         };

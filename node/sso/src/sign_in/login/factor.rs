@@ -152,7 +152,7 @@ impl RequestContext<'_> {
 
     /// Whether the browser has a session of this person that needs no factor any more.
     pub(super) async fn has_shown(&self, asked: &LoginRequest, half: &Half) -> bool {
-        let session = self.session_of(&self.presented()).await.0;
+        let session = self.live_session().await;
         let target = asked.target.as_ref();
         let registered = target.map(|target| &*target.registered);
         session.is_some_and(|session| {
@@ -182,7 +182,7 @@ impl RequestContext<'_> {
         if !half.steps_up || asked.flow.renew {
             return None;
         }
-        let session = self.session_of(&self.presented()).await.0?;
+        let session = self.live_session().await?;
         let target = asked.target.as_ref();
         let is_enough = target.is_none_or(|target| self.is_enough(&session, &target.registered));
         (is_enough && session.tgt.principal.id == half.who).then(|| session.handed_on())

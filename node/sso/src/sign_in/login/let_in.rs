@@ -202,11 +202,11 @@ impl RequestContext<'_> {
     /// limit.
     async fn replaceable(&self, presented: &Presented, start: &SessionStart) -> Option<Session> {
         let Presented::Elsewhere { id } = presented else {
-            return self.session_of(presented).await.0;
+            return self.live_session().await;
         };
         match self.sso.tickets.session(id).await {
             Found::Live(old) if old.tgt.principal.id == start.principal.id => Some(*old),
-            Found::Live(_) | Found::Gone | Found::Undecided => None,
+            Found::Live(_) | Found::Gone | Found::Unplaced | Found::Undecided => None,
         }
     }
 

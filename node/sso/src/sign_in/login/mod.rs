@@ -3,6 +3,7 @@
 pub mod accept;
 mod ask_factor;
 pub(super) mod attempt;
+pub(super) mod challenge;
 mod consent;
 pub mod duo;
 mod factor;
@@ -26,7 +27,7 @@ use http::StatusCode;
 use super::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
 use super::target::{LoginRefusal, NoTicket, Target};
 use castor_authn::spelling::folded;
-use castor_cluster::tickets::{Found, Session};
+use castor_cluster::tickets::{Found, Retry, Session};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
 use castor_services::participation::SessionFacts;
@@ -173,29 +174,41 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The session of a cookie, and whether the cookie should be removed.
-    async fn session_of(&self, presented: &Presented) -> (Option<Session>, bool) {
+    /// Looks up the session of a cookie. `None` without a cookie, and for a live session that is bound to another
+    /// address or browser: its cookie can still log out, and works again where it was set.
+    async fn find_session(&self, presented: &Presented) -> Option<Found> {
+        let tickets = &self.sso.tickets;
         match presented {
-            Presented::None => (None, false),
-            Presented::Unusable => (None, true),
-            Presented::Session { id, .. } => match self.sso.tickets.session(id).await {
-                Found::Live(session) => (Some(*session), false),
-                Found::Gone => (None, true),
-                // Another node may know the session, so the cookie stays.
-                Found::Undecided => (None, false),
-            },
-            // The cookie stays while its session lives: it can still sign out, and works again where it was set.
+            Presented::None => None,
+            Presented::Unusable if tickets.reaches_all() => Some(Found::Gone),
+            // Nodes behind a partition may have sealed it with a newer key.
+            Presented::Unusable => Some(Found::Unplaced),
+            Presented::Session { id, .. } => Some(tickets.session(id).await),
             Presented::Elsewhere { id } => {
-                let found = self.sso.tickets.session(id).await;
-                (None, matches!(found, Found::Gone))
+                Some(tickets.session(id).await).filter(|it| *it == Found::Gone)
             }
+        }
+    }
+
+    /// The live session of the browser's cookie.
+    async fn live_session(&self) -> Option<Session> {
+        match self.find_session(&self.presented()).await? {
+            Found::Live(session) => Some(*session),
+            Found::Gone | Found::Unplaced | Found::Undecided => None,
         }
     }
 
     /// Answers with the session of the browser's cookie, if it has one.
     pub(crate) async fn by_cookie(&self, asked: &LoginRequest, consent: Consent) -> Response {
         let presented = self.presented();
-        let (found, remove_cookie) = self.session_of(&presented).await;
+        let (found, remove_cookie) = match self.find_session(&presented).await {
+            Some(Found::Live(session)) => (Some(*session), false),
+            Some(Found::Gone) => (None, true),
+            Some(Found::Unplaced | Found::Undecided) if self.retry() == Retry::ByProxy => {
+                return self.error(ErrorKind::Unready);
+            }
+            Some(Found::Unplaced | Found::Undecided) | None => (None, false),
+        };
         // Only people with a session see the pages that lead on.
         let was_signed_in = asked.was_signed_in || matches!(consent, Consent::Given(_));
         let expects_cookie = was_signed_in && !asked.gateway;
@@ -271,7 +284,7 @@ impl RequestContext<'_> {
     /// application.
     async fn signed_in_meanwhile(&self, asked: &LoginRequest, username: &str) -> Option<Response> {
         let presented = self.presented();
-        let session = self.session_of(&presented).await.0?;
+        let session = self.live_session().await?;
         let typed = self.sso.config.load().authn.user_name(username);
         let owner = &session.tgt.principal.id;
         let is_same = typed.is_empty() || folded(typed) == folded(owner);

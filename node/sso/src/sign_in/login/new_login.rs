@@ -59,7 +59,7 @@ impl RequestContext<'_> {
 
     /// The same for the session of this browser.
     pub(super) async fn is_first_visit(&self, target: Option<&Target>) -> bool {
-        let session = self.session_of(&self.presented()).await.0;
+        let session = self.live_session().await;
         let mut both = session.iter().zip(target);
         both.any(|(session, target)| self.is_new_login(session, target))
     }

@@ -9,15 +9,16 @@ use castor_proto::ticket::Principal;
 use http::HeaderValue;
 
 use super::LoginRequest;
+use super::challenge::Issued;
 use super::let_in::{Authenticated, PageBefore, Wishes};
 use super::upstream::Choose;
 use crate::factors::kinds::key::relying_party;
-use crate::factors::{Factors, Record, Shown};
+use crate::factors::{Factors, Record, Shown, without_quorum};
 use crate::sign_in::credentials::{reason_of, state_of};
 use crate::sign_in::factor_policy::is_site;
 use crate::sign_in::request::{RequestContext, set_retry_after};
 use castor_authn::{Admission, Admitted, Rejection, Throttled};
-use castor_cluster::tickets::{UsedOnce, VALUE_LIFE_MAX_MS};
+use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::factors::{Factor, note, note_passkey, without_marks};
 use castor_services::upstream;
@@ -36,7 +37,7 @@ const OFFERED_COOKIE: HeaderValue = HeaderValue::from_static(
 
 /// The fields of a form that a passkey has answered.
 pub(super) struct Signed {
-    /// The date of the page, a dot, and what the browser got from the key.
+    /// The page's [`Issued`], a dot, and what the browser got from the key.
     pub(super) text: String,
     pub(super) execution: String,
 }
@@ -82,15 +83,6 @@ impl Denial {
     }
 }
 
-/// *Security*: the key signs the date, too. So one answer always makes the same claim, which lasts as long as the answer counts.
-fn challenge(execution: &str, date: u64) -> Challenge {
-    let mut hasher = blake3::Hasher::new_derive_key("castor 2026 challenge of a login page v1");
-    hasher
-        .update(&date.to_be_bytes())
-        .update(execution.as_bytes());
-    hasher.finalize().into()
-}
-
 impl RequestContext<'_> {
     /// Whether anybody can use a passkey. An older node would forget which keys are some.
     fn has_passkeys(&self) -> bool {
@@ -134,13 +126,11 @@ impl RequestContext<'_> {
             own.extend(keys.filter(|key| key.alone).map(|key| key.credential));
             own.first()?;
         }
-        let (party, date) = (
-            relying_party(&self.sso.config.load())?,
-            self.sso.tickets.date_now(),
-        );
+        let party = relying_party(&self.sso.config.load())?;
+        let issued = Issued::now(&self.sso.tickets);
         Some(PasskeyPart {
-            options: party.request_options(&own, Purpose::Passkey, &challenge(execution, date)),
-            date,
+            options: party.request_options(&own, Purpose::Passkey, &issued.challenge(execution)),
+            date: issued.encode(),
             autofills: own.is_empty() && !matches!(failure, Some(Failure::Passkey(_))),
         })
     }
@@ -192,13 +182,14 @@ impl RequestContext<'_> {
 
     async fn judge_passkey(&self, factors: &Factors, signed: &Signed) -> Result<Admitted, Denial> {
         let parts = signed.text.split_once('.');
-        let read = parts.and_then(|(date, text)| {
-            Some((date.parse::<u64>().ok()?, Assertion::read(text).ok()?))
+        let read = parts.and_then(|(issued, text)| {
+            Some((Issued::decode(issued)?, Assertion::read(text).ok()?))
         });
-        let (date, answer) = read.ok_or_else(|| Denial::unknown("the answer cannot be read"))?;
-        let (tickets, until) = (&self.sso.tickets, date.saturating_add(VALUE_LIFE_MAX_MS));
+        let (issued, answer) = read.ok_or_else(|| Denial::unknown("the answer cannot be read"))?;
+        let date = issued.date;
+        let until = date.saturating_add(VALUE_LIFE_MAX_MS);
         // The sender chooses the date. A later one would keep its claim in memory for longer.
-        let now = tickets.date_now();
+        let now = self.sso.tickets.date_now();
         if now >= until || date > now + AHEAD_MS {
             return Err(Denial::new(
                 Failure::Expired,
@@ -206,34 +197,65 @@ impl RequestContext<'_> {
                 "the page is not of the last hour",
             ));
         }
-        let challenge = challenge(&signed.execution, date);
+        let challenge = issued.challenge(&signed.execution);
         let (record, proof) = self.verified(factors, &answer, &challenge).await?;
         let person = record.person;
         let judged = async {
-            let used = tickets.use_value_once(&challenge, (date, until), &self.client.request_id);
-            let (used, record) = tokio::join!(used, factors.of_most(&person));
-            match used {
-                UsedOnce::Won => {}
-                UsedOnce::Lost => {
-                    return Err(Denial::new(
-                        Failure::Expired,
-                        Reason::WrongPasskey,
-                        "the page was used before",
-                    ));
-                }
-                UsedOnce::Undecided => {
-                    return Err(Denial::not_now(
-                        "most of factors.voters do not answer, or have started after the page was made",
-                    ));
-                }
+            let (record, is_without_quorum) = self
+                .use_challenge(factors, &person, issued, &challenge)
+                .await?;
+            let admitted = self.owner_of_passkey(factors, record, proof).await?;
+            if is_without_quorum {
+                factors.without_quorum().count_accepted(&person);
+                self.audit(
+                    Action::AcceptedWithoutQuorum,
+                    Some(&person),
+                    without_quorum::NOTE,
+                );
             }
-            self.owner_of_passkey(factors, record.map_err(Denial::not_now)?, proof)
-                .await
+            Ok(admitted)
         };
         judged.await.map_err(|denial| Denial {
             who: Some(person.clone()),
             ..denial
         })
+    }
+
+    /// Uses up the challenge. Returns the user's record as the quorum has it, and whether this node did without the quorum.
+    async fn use_challenge(
+        &self,
+        factors: &Factors,
+        user: &str,
+        issued: Issued,
+        challenge: &Challenge,
+    ) -> Result<(Record, bool), Denial> {
+        let now = factors.without_quorum().deciders_of_challenge(issued.date);
+        let (deciders, is_on_one_side) = match (issued.deciders, now) {
+            // The quorum was lost after the page was shown.
+            (Deciders::Voters, side @ Deciders::Members(_)) => (side, true),
+            (chosen, _) => (chosen, false),
+        };
+        let span = (issued.date, issued.date.saturating_add(VALUE_LIFE_MAX_MS));
+        let used =
+            self.sso
+                .tickets
+                .use_value_once(challenge, span, &self.client.request_id, &deciders);
+        let (used, record) = tokio::join!(used, factors.of_most(user));
+        match (used, record) {
+            (UsedOnce::Lost, _) => Err(Denial::new(
+                Failure::Expired,
+                Reason::WrongPasskey,
+                "the page was used before",
+            )),
+            (UsedOnce::Undecided, _) => Err(Denial::not_now(
+                "most of the nodes that decide do not answer, or have started after the page was made",
+            )),
+            (UsedOnce::Won, Ok(record)) => Ok((record, is_on_one_side)),
+            (UsedOnce::Won, Err(_)) if factors.without_quorum().is_allowed() => {
+                Ok((factors.of(user).map_err(Denial::not_now)?, true))
+            }
+            (UsedOnce::Won, Err(error)) => Err(Denial::not_now(error)),
+        }
     }
 
     /// The record whose key has made this answer. Failures count for the address, and never for a name: nothing can be guessed.
@@ -255,7 +277,7 @@ impl RequestContext<'_> {
         let record = match answer.user_handle() {
             Some(handle) => factors.of_handle(handle).await,
             // A key that the page has named need not say whose it is.
-            None => match self.session_of(&self.presented()).await.0 {
+            None => match self.live_session().await {
                 Some(session) => factors.of(&session.tgt.principal.id).map(Some),
                 None => Ok(None),
             },

@@ -62,7 +62,7 @@ impl RequestContext<'_> {
 
     /// Shows the form for a new password to a signed-in user who asked for it.
     pub(super) async fn wish_for_password(&self, asked: &LoginRequest) -> Response {
-        let session = self.session_of(&self.presented()).await.0;
+        let session = self.live_session().await;
         match session {
             Some(session) => {
                 let wishes = Wishes {

@@ -183,7 +183,7 @@ impl RequestContext<'_> {
     pub(super) async fn decline(&self, asked: &LoginRequest, failure: Option<Failure>) -> Response {
         match &asked.target {
             Some(target) if failure.is_none() => {
-                let session = self.session_of(&self.presented()).await.0;
+                let session = self.live_session().await;
                 let who = session.as_ref().map(|one| one.tgt.principal.id.as_str());
                 let why = Why::new(Reason::ConsentDeclined, Some(&target.address));
                 self.audit_refusal(Action::ConsentDeclined, who, target.address.clone(), why);

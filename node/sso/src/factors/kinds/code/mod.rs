@@ -8,7 +8,7 @@ use zeroize::Zeroize as _;
 use super::{AccountPage, Add, Answer, Asking, Judged, Kind, Later, Seed, Thing, unused};
 use crate::factors::record::{NotAdded, Record, tidy};
 use crate::factors::{Factors, Shown};
-use castor_cluster::tickets::UsedOnce;
+use castor_cluster::tickets::{Deciders, UsedOnce};
 use castor_config::Config;
 use castor_config::clock;
 use castor_config::words::hexadecimal;
@@ -204,12 +204,7 @@ impl Kind for Apps {
         answer: Answer<'a>,
     ) -> Later<'a, Judged> {
         let record = page.record;
-        Box::pin(async move {
-            Judged {
-                shown: factors.check(record, answer.text, answer.event).await,
-                noted: None,
-            }
-        })
+        Box::pin(factors.check(record, answer.text, answer.event))
     }
 
     /// The code is used up like every other one.
@@ -224,7 +219,10 @@ impl Kind for Apps {
             let secret = secret.map_err(|_| Shown::NotNow)?;
             let app = factors.new_app(answer.name, factors.tickets.date_now(), &secret);
             let alone = std::slice::from_ref(&app);
-            match factors.check_code(alone, answer.text, answer.event).await {
+            match factors
+                .check_code(alone, answer.text, answer.event, &Deciders::Voters)
+                .await
+            {
                 Shown::Right => {}
                 not_right => return Err(not_right),
             }
@@ -268,12 +266,16 @@ impl Factors {
         apps: &[App],
         typed: &str,
         attempt: &str,
+        deciders: &Deciders,
     ) -> Shown {
         let now = clock::timestamp(self.tickets.date_now());
         let mut shown = Shown::Wrong;
         for app in apps {
             if let Some(serial) = app.token() {
-                match self.check_token((serial, &app.id), typed, attempt).await {
+                match self
+                    .check_token((serial, &app.id), typed, attempt, deciders)
+                    .await
+                {
                     Shown::Wrong => continue,
                     judged => return judged,
                 }
@@ -287,7 +289,7 @@ impl Factors {
                 Checked::Right { step } => {
                     return match self
                         .tickets
-                        .use_once(app.id.as_bytes(), step, attempt)
+                        .use_once(app.id.as_bytes(), step, attempt, deciders)
                         .await
                     {
                         UsedOnce::Won => Shown::Right,

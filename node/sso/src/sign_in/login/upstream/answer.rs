@@ -95,7 +95,7 @@ impl RequestContext<'_> {
         let asked = flow
             .and_then(|flow| self.asked(flow, false).ok())
             .unwrap_or_default();
-        if !asked.flow.renew && self.session_of(&self.presented()).await.0.is_some() {
+        if !asked.flow.renew && self.live_session().await.is_some() {
             return self.by_cookie(&asked, Consent::NotAsked).await;
         }
         let mut attempt = Attempt::lost(state);

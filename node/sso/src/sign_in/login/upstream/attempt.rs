@@ -86,7 +86,7 @@ impl RequestContext<'_> {
         }
         let trial = form::only(query.unwrap_or_default().as_bytes(), TRIAL);
         let trial = trial.filter(|id| id.len() <= TRIAL_MAX);
-        let session = self.session_of(&self.presented()).await.0;
+        let session = self.live_session().await;
         let is_from_there =
             |session: Session| upstream::provider(&session.tgt.principal) == Some(provider.name());
         let is_enough = session.is_some_and(is_from_there) && !self.must_force(&asked, provider);

@@ -1,0 +1,77 @@
+//! Judges what the asked node does not reach, and whether it waits for an operator.
+
+use super::finding::{Outcome, finding};
+use crate::status::{Seed, Status};
+
+/// Whether every seed has answered, and the node is neither cut off nor waiting.
+pub(super) fn examine(status: &Status) -> Outcome {
+    let node = &status.node;
+    let seeds = status.seeds.iter().flatten().map(|seed| {
+        let says = format!(
+            "{node} has no link to its seed {}: {}.",
+            seed.seed, seed.detail
+        );
+        finding("seed-unreachable", says, remedy(seed))
+    });
+    let blocked = status.bootstrap.as_ref().and_then(|it| it.explain_block());
+    let blocked = blocked.map(|why| {
+        let remedy =
+            "Repair the link. If the other nodes are gone for good, run `castor start-alone`.";
+        finding(
+            "start-blocked",
+            format!("{node} does not become ready: {why}."),
+            remedy,
+        )
+    });
+    let is_cut_off = matches!(
+        status.connectivity.as_deref(),
+        Some("isolated" | "minority")
+    );
+    let cut_off = (is_cut_off && status.state == "ready").then(|| {
+        let missing = status.missing().join(", ");
+        let says = format!("{node} reaches no majority of the cluster. It lacks {missing}.");
+        let remedy = "If they run, open the cluster port, 8445/udp, between them and this node in both directions.";
+        finding("node-isolated", says, remedy)
+    });
+    Outcome::of(blocked.into_iter().chain(cut_off).chain(seeds).collect())
+}
+
+fn remedy(seed: &Seed) -> &'static str {
+    match seed.problem.as_str() {
+        "unresolved" => "Correct the name in `cluster.seeds`, or repair DNS.",
+        "refused" => {
+            "Compare CA, certificate, key ring, `cluster.name` and `cluster.advertise` with those of that node."
+        }
+        _ => {
+            "Start that node, open the cluster port in both directions, or remove it from `cluster.seeds`."
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn codes(status: serde_json::Value) -> Vec<&'static str> {
+        match examine(&serde_json::from_value(status).unwrap()) {
+            Outcome::Bad(findings) => findings.iter().map(|it| it.code).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_node_behind_a_firewall_and_a_refused_one_are_found() {
+        let seeds = json!([{"seed": "10.0.0.1:8445", "problem": "silent"}]);
+        let isolated = json!({"state": "ready", "connectivity": "isolated", "seeds": seeds});
+        assert_eq!(codes(isolated), ["node-isolated", "seed-unreachable"]);
+        let refused = json!({"connectivity": "isolated", "bootstrap": {"blocked": "refused"}});
+        assert_eq!(codes(refused), ["start-blocked"]);
+        assert_eq!(
+            codes(json!({"state": "ready"})),
+            [""; 0],
+            "an older release"
+        );
+    }
+}

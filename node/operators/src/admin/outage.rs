@@ -1,0 +1,77 @@
+//! What an operator decides on one node during an outage: to start alone, and to accept MFA without the quorum.
+
+use std::time::Duration;
+
+use axum::extract::{Extension, State};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Form, Json, Router};
+use http::StatusCode;
+use serde::Deserialize;
+
+use super::Admin;
+use super::access::Actor;
+use super::api::{not_now, refusal};
+use castor_api::lifecycle::{self, WITHOUT_QUORUM_MAX, WithoutQuorum};
+use castor_ops::audit::Action;
+use castor_ops::replica;
+
+/// Longer than the default of `cluster.bootstrap_wait`, which a node that has just started still waits.
+const READY_WAIT: Duration = Duration::from_secs(8);
+
+pub(super) fn routes() -> Router<Admin> {
+    Router::new()
+        .route("/admin/v1/start-alone", post(start_alone))
+        .route(
+            "/admin/v1/factors/without-quorum",
+            get(show_without_quorum).post(allow_without_quorum),
+        )
+}
+
+async fn start_alone(State(admin): State<Admin>, Extension(actor): Extension<Actor>) -> Response {
+    if !admin.health.has_started() {
+        let node = admin.handle.node().to_string();
+        admin.record(&actor, Action::NodeStartedAlone, node);
+        if let Err(error) = admin.handle.start_alone().await {
+            return not_now(error);
+        }
+        admin.handle.ready_within(READY_WAIT).await;
+    }
+    let state = replica::word(admin.health.readiness()).to_owned();
+    Json(lifecycle::State { state }).into_response()
+}
+
+async fn show_without_quorum(State(admin): State<Admin>) -> Response {
+    let Some(factors) = &admin.factors else {
+        return refusal(StatusCode::NOT_FOUND, "this node keeps no second factors");
+    };
+    Json(WithoutQuorum {
+        node: admin.handle.node().to_string(),
+        setting: admin.config.load().factors.accept_without_quorum,
+        seconds_left: factors.without_quorum().time_left().as_secs(),
+    })
+    .into_response()
+}
+
+#[derive(Deserialize)]
+struct Permission {
+    seconds: u64,
+}
+
+async fn allow_without_quorum(
+    State(admin): State<Admin>,
+    Extension(actor): Extension<Actor>,
+    Form(Permission { seconds }): Form<Permission>,
+) -> Response {
+    let time = Duration::from_secs(seconds);
+    if time > WITHOUT_QUORUM_MAX {
+        let says = "the longest time is 24h; for more, set factors.accept_without_quorum";
+        return refusal(StatusCode::BAD_REQUEST, says);
+    }
+    if let Some(factors) = &admin.factors {
+        factors.without_quorum().allow_for(time);
+        let what = format!("{} for {seconds} s", admin.handle.node());
+        admin.record(&actor, Action::WithoutQuorumAllowed, what);
+    }
+    show_without_quorum(State(admin)).await
+}

@@ -1,0 +1,132 @@
+//! Writes log lines on a thread of their own, so that nothing waits for a full pipe or a slow disk.
+//!
+//! Lines that do not fit into the queue are dropped and counted.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::time::Duration;
+
+use prometheus::IntCounter;
+
+/// Most lines that wait, and most bytes in them.
+const LINES_MAX: usize = 8_192;
+const BYTES_MAX: usize = 2 << 20;
+
+enum Message {
+    Line(Vec<u8>),
+    Flush(SyncSender<()>),
+}
+
+/// The queue; cheap to clone. Each `write` is one line.
+#[derive(Clone, Debug)]
+pub struct LogQueue {
+    messages: SyncSender<Message>,
+    bytes: Arc<AtomicUsize>,
+    dropped: IntCounter,
+}
+
+impl LogQueue {
+    /// Starts the thread that writes to `output`.
+    ///
+    /// # Errors
+    /// The system refuses a thread.
+    pub fn start(output: impl Write + Send + 'static) -> io::Result<Self> {
+        let dropped = IntCounter::new(
+            "castor_log_dropped_total",
+            "Log lines that were dropped because the log was not read or could not be written.",
+        );
+        let dropped = dropped.map_err(io::Error::other)?;
+        let (messages, queue) = mpsc::sync_channel(LINES_MAX);
+        let bytes = Arc::new(AtomicUsize::new(0));
+        let counters = (Arc::clone(&bytes), dropped.clone());
+        let thread = std::thread::Builder::new().name("log".into());
+        thread.spawn(move || write_lines(output, &queue, &counters.0, &counters.1))?;
+        Ok(Self {
+            messages,
+            bytes,
+            dropped,
+        })
+    }
+
+    /// The counter of dropped lines.
+    pub fn dropped(&self) -> &IntCounter {
+        &self.dropped
+    }
+
+    /// Waits at most `limit` until all lines so far are written. Returns whether they are.
+    pub fn drain(&self, limit: Duration) -> bool {
+        let (done, written) = mpsc::sync_channel(1);
+        self.messages.try_send(Message::Flush(done)).is_ok() && written.recv_timeout(limit).is_ok()
+    }
+}
+
+impl Write for &LogQueue {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let fits = self.bytes.fetch_add(line.len(), Relaxed) < BYTES_MAX;
+        if !fits
+            || self
+                .messages
+                .try_send(Message::Line(line.to_vec()))
+                .is_err()
+        {
+            self.bytes.fetch_sub(line.len(), Relaxed);
+            self.dropped.inc();
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn write_lines(
+    mut output: impl Write,
+    queue: &Receiver<Message>,
+    bytes: &AtomicUsize,
+    dropped: &IntCounter,
+) {
+    let mut reported = 0;
+    for message in queue {
+        match message {
+            Message::Line(line) => {
+                let is_last = bytes.fetch_sub(line.len(), Relaxed) == line.len();
+                if output.write_all(&line).is_err() {
+                    dropped.inc();
+                } else if is_last && dropped.get() > reported {
+                    let lines = dropped.get() - reported;
+                    reported += lines;
+                    tracing::warn!(lines, "log lines were dropped");
+                }
+            }
+            // Whoever waited may have given up.
+            Message::Flush(done) => drop(done.send(())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+
+    use super::*;
+
+    #[test]
+    fn an_unread_pipe_blocks_no_writer_and_every_line_is_written_or_counted() {
+        const LINES: usize = 3 * LINES_MAX;
+        let (mut reader, writer) = io::pipe().unwrap();
+        let queue = LogQueue::start(writer).unwrap();
+        for _ in 0..LINES {
+            (&queue).write_all(&[b'\n'; 100]).unwrap();
+        }
+        assert!(!queue.drain(Duration::from_millis(10)));
+        let dropped = usize::try_from(queue.dropped().get()).unwrap();
+        assert!(dropped > LINES_MAX, "{dropped}");
+        drop(queue);
+        let mut text = Vec::new();
+        reader.read_to_end(&mut text).unwrap();
+        assert_eq!(text.len() / 100 + dropped, LINES);
+    }
+}

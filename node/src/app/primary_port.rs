@@ -1,0 +1,124 @@
+//! Keeps `http.primary_listen` open while the reverse proxy should prefer this node, and closed otherwise.
+//!
+//! nginx resends a POST only if no node has received it. A closed port is the one signal that gives it that.
+
+use std::time::Duration;
+
+use axum::Router;
+use tokio::sync::oneshot;
+use tokio::task::{JoinHandle, JoinSet};
+
+use super::routers::Routers;
+use castor_config::{Config, Listen};
+use castor_ops::degraded::Degraded;
+use castor_ops::health::Health;
+use castor_ops::metrics::Metrics;
+use castor_ops::server::{self, Options, Running};
+
+/// Time between two looks at the node while the port is closed, and while it is open.
+const WHILE_CLOSED: Duration = Duration::from_millis(50);
+const WHILE_OPEN: Duration = Duration::from_millis(250);
+
+/// The name under which a port that cannot be bound is reported.
+const PROBLEM: &str = "http.primary_listen";
+
+/// What the port serves.
+pub(super) struct PrimaryPort {
+    listen: Listen,
+    router: Router,
+    options: Options,
+    health: Health,
+    degraded: Degraded,
+}
+
+/// The task that opens and closes the port.
+pub(super) struct PrimaryTask {
+    stop: oneshot::Sender<Duration>,
+    task: JoinHandle<()>,
+}
+
+impl PrimaryTask {
+    /// Closes the port for good. Requests in progress get `grace`.
+    pub(super) async fn stop(self, grace: Duration) {
+        if self.stop.send(grace).is_ok() {
+            // An error is a panic, which has been logged.
+            let _ = self.task.await;
+        }
+    }
+}
+
+impl PrimaryPort {
+    /// `None` without the setting.
+    pub(super) fn configure(
+        config: &Config,
+        routers: &Routers,
+        options: &Options,
+        metrics: &Metrics,
+    ) -> Option<Self> {
+        Some(Self {
+            listen: config.http.primary_listen.clone()?,
+            router: routers.http.clone(),
+            options: options.clone(),
+            health: routers.health.clone(),
+            degraded: metrics.degraded.clone(),
+        })
+    }
+
+    pub(super) fn start(self) -> PrimaryTask {
+        let (stop, stopping) = oneshot::channel();
+        let task = tokio::spawn(self.follow(stopping));
+        PrimaryTask { stop, task }
+    }
+
+    async fn follow(self, mut stopping: oneshot::Receiver<Duration>) {
+        let mut open: Option<Running> = None;
+        let mut closing = JoinSet::new();
+        let mut was_primary = false;
+        let mut has_failed = false;
+        let grace = loop {
+            let is_primary = self.health.is_primary();
+            if is_primary && open.is_none() && closing.is_empty() {
+                open = self.open(&mut has_failed);
+            }
+            // A short stall of the process does not cost the proxy its connections.
+            if let Some(running) = open.take_if(|_| !is_primary && !was_primary) {
+                tracing::info!(listen = %self.listen, "primary port closed");
+                closing.spawn(running.stop(self.options.limits.request));
+            }
+            was_primary = is_primary;
+            let pause = if open.is_some() || has_failed {
+                WHILE_OPEN
+            } else {
+                WHILE_CLOSED
+            };
+            tokio::select! {
+                grace = &mut stopping => break grace.unwrap_or_default(),
+                Some(_) = closing.join_next() => {}
+                () = tokio::time::sleep(pause) => {}
+            }
+        };
+        if let Some(running) = open {
+            closing.spawn(running.stop(grace));
+        }
+        // What is left after that is cut, as on the other listeners.
+        let _ = tokio::time::timeout(grace, closing.join_all()).await;
+    }
+
+    /// A node that cannot bind this port still serves on `http.listen`, so that is reported and tried again.
+    fn open(&self, has_failed: &mut bool) -> Option<Running> {
+        let bound = server::bind(&self.listen, None);
+        let problem = bound.as_ref().err().map(ToString::to_string);
+        if let Some(problem) = problem.as_ref().filter(|_| !*has_failed) {
+            tracing::error!(problem, "cannot open the primary port");
+        }
+        *has_failed = problem.is_some();
+        self.degraded.set(PROBLEM, problem);
+        let listener = bound.ok()?.into_primary();
+        tracing::info!(listen = %self.listen, "primary port open");
+        Some(server::run(
+            listener,
+            self.router.clone(),
+            self.options.clone(),
+        ))
+    }
+}

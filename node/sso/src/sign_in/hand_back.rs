@@ -1,0 +1,55 @@
+//! Hands a request back to the reverse proxy, if the proxy has said that it will ask the other nodes.
+//!
+//! The proxy names the status in the header `Castor-Hand-Back`, and leaves the header out in its last attempt. A client
+//! that sends it past a proxy only gets a worse answer for itself.
+
+use axum::response::Response;
+use http::{HeaderMap, StatusCode};
+use prometheus::{IntCounter, Registry};
+
+use castor_cluster::tickets::Retry;
+
+const HEADER: &str = "castor-hand-back";
+
+/// The status with which a request may be handed back.
+pub(super) fn status_of(headers: &HeaderMap) -> Option<StatusCode> {
+    match headers.get(HEADER)?.as_bytes() {
+        b"404" => Some(StatusCode::NOT_FOUND),
+        b"503" => Some(StatusCode::SERVICE_UNAVAILABLE),
+        _ => None,
+    }
+}
+
+/// Whether another node gets this request if this one answers 503.
+pub fn retry_of(headers: &HeaderMap) -> Retry {
+    status_of(headers).map_or(Retry::Unknown, |_| Retry::ByProxy)
+}
+
+/// Counts the requests that were handed back.
+#[derive(Debug)]
+pub struct HandBack(IntCounter);
+
+impl HandBack {
+    /// Registers the counter.
+    ///
+    /// # Errors
+    /// The metric is registered already.
+    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+        let counter = IntCounter::new(
+            "castor_http_handed_back_total",
+            "Requests that this node handed back to the reverse proxy, so that it asks another node.",
+        )?;
+        registry.register(Box::new(counter.clone()))?;
+        Ok(Self(counter))
+    }
+
+    /// Gives a 503 the status that the proxy has asked for.
+    pub(super) fn apply(&self, wanted: Option<StatusCode>, response: &mut Response) {
+        if let Some(wanted) = wanted
+            && response.status() == StatusCode::SERVICE_UNAVAILABLE
+        {
+            *response.status_mut() = wanted;
+            self.0.inc();
+        }
+    }
+}

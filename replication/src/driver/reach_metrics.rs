@@ -1,0 +1,117 @@
+//! Metrics of what this node reaches: members, seeds and the MFA quorum.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use prometheus::core::Collector;
+use prometheus::{IntGauge, IntGaugeVec, Opts, Registry};
+
+use super::unreachable::UnreachableSeed;
+use crate::engine::{Connectivity, Quorum, Status};
+
+pub(super) struct ReachMetrics {
+    peers: Changing,
+    seeds: Changing,
+    connectivity: IntGaugeVec,
+    primary: IntGauge,
+    quorum: IntGauge,
+    store_limit: IntGauge,
+}
+
+/// Gauges whose series come and go. Those that stay are updated in place, so that every scrape finds them.
+struct Changing {
+    gauges: IntGaugeVec,
+    shown: Mutex<BTreeSet<Vec<String>>>,
+}
+
+impl Changing {
+    fn new(gauges: IntGaugeVec) -> Self {
+        let shown = Mutex::default();
+        Self { gauges, shown }
+    }
+
+    fn set(&self, series: impl Iterator<Item = (Vec<String>, bool)>) {
+        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gone = std::mem::take(&mut *shown);
+        for (labels, value) in series {
+            self.gauges.with_label_values(&labels).set(value.into());
+            gone.remove(&labels);
+            shown.insert(labels);
+        }
+        for labels in gone {
+            // Refused only when there is no such series.
+            self.gauges.remove_label_values(&labels).ok();
+        }
+    }
+}
+
+fn register<M: Collector + Clone + 'static>(
+    registry: &Registry,
+    metric: prometheus::Result<M>,
+) -> prometheus::Result<M> {
+    let metric = metric?;
+    registry.register(Box::new(metric.clone()))?;
+    Ok(metric)
+}
+
+impl ReachMetrics {
+    pub(super) fn new(registry: &Registry, node: &str) -> prometheus::Result<Self> {
+        let gauge = |name, help| register(registry, IntGauge::new(name, help));
+        let gauges = |name, help, labels: &[&str]| {
+            register(registry, IntGaugeVec::new(Opts::new(name, help), labels))
+        };
+        let help = "Always 1; the label is the name of this node.";
+        let info = gauges("castor_node_info", help, &["name"])?;
+        info.with_label_values(&[node]).set(1);
+        Ok(Self {
+            peers: Changing::new(gauges(
+                "castor_cluster_peer_reachable",
+                "1 if this node has heard the peer on its own link in the last 1.5 s.",
+                &["peer"],
+            )?),
+            seeds: Changing::new(gauges(
+                "castor_cluster_seed_unreachable",
+                "1 for each seed that has never answered this node, or not for a long time.",
+                &["seed", "reason"],
+            )?),
+            connectivity: gauges(
+                "castor_cluster_connectivity",
+                "1 for how much of the cluster this node reaches (complete, majority, minority, isolated).",
+                &["state"],
+            )?,
+            primary: gauge(
+                "castor_cluster_primary",
+                "1 if the reverse proxy should prefer this node, 0 if it is the last resort.",
+            )?,
+            quorum: gauge(
+                "castor_factor_quorum",
+                "1 if this node reaches the MFA quorum, 0 if not, -1 without voters.",
+            )?,
+            store_limit: gauge(
+                "castor_ticket_store_limit_bytes",
+                "The value of castor_ticket_store_bytes at which logins are refused.",
+            )?,
+        })
+    }
+
+    pub(super) fn refresh(&self, status: &Status, seeds: &[UnreachableSeed]) {
+        let peers = status.peers.iter();
+        self.peers
+            .set(peers.map(|peer| (vec![peer.node.to_string()], peer.reached)));
+        let labels = |it: &UnreachableSeed| vec![it.seed.clone(), it.problem.reason().to_owned()];
+        self.seeds.set(seeds.iter().map(|it| (labels(it), true)));
+        let now = &status.reachability;
+        for state in Connectivity::ALL {
+            let gauge = self.connectivity.with_label_values(&[state.as_str()]);
+            gauge.set((state == now.connectivity).into());
+        }
+        self.primary.set(now.primary.into());
+        self.quorum.set(match now.quorum {
+            Quorum::NoVoters => -1,
+            Quorum::Lost => 0,
+            Quorum::Present => 1,
+        });
+        self.store_limit
+            .set(i64::try_from(status.bytes_max).unwrap_or(i64::MAX));
+    }
+}

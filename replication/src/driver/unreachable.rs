@@ -1,0 +1,35 @@
+//! Why a configured seed has not answered.
+
+/// A seed that has never answered this node, or not for a long time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnreachableSeed {
+    /// As it is configured.
+    pub seed: String,
+    /// Why.
+    pub problem: SeedProblem,
+}
+
+/// Why a seed has not answered.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SeedProblem {
+    /// DNS has no address for it, or has not answered yet.
+    #[error("its name is not resolved")]
+    Unresolved,
+    /// No other node answers there.
+    #[error("no other node answers there")]
+    Silent,
+    /// A node answers there, but there is no link.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl SeedProblem {
+    /// Its name in metrics and in the status.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::Unresolved => "unresolved",
+            Self::Silent => "silent",
+            Self::Refused(_) => "refused",
+        }
+    }
+}
