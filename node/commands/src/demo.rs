@@ -56,10 +56,11 @@ pub struct DemoArgs {
 }
 
 /// Keys that the demo decides about itself, with what to use instead.
-const OWN_KEYS: [(&str, &str); 17] = [
+const OWN_KEYS: [(&str, &str); 18] = [
     ("node.name", ""),
     ("node.demo_folder", ""),
     ("http.listen", "use --listen for the front door"),
+    ("http.primary_listen", ""),
     ("http.tls.certificate", "use --tls"),
     ("http.tls.key", "use --tls"),
     ("ops.listen", ""),

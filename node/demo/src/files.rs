@@ -296,6 +296,14 @@ pub(super) fn configuration(
     args: &DemoArgs,
 ) -> anyhow::Result<()> {
     let mut table = base_table(dir, node, all, identity)?;
+    if !args.no_nginx {
+        let primary = SocketAddr::new(node.listen, node.state.primary_port);
+        put(
+            &mut table,
+            "http.primary_listen",
+            Value::String(primary.to_string()),
+        );
+    }
     // SAML applications and security keys compare it.
     put(
         &mut table,

@@ -312,10 +312,9 @@ impl DemoFolder {
         fetch: &Fetch,
         nodes_by_tag: BTreeMap<String, String>,
     ) -> anyhow::Result<Vec<Running>> {
-        let ports = self
-            .nodes
-            .iter()
-            .map(|n| (n.state.http_port, n.state.name.clone()));
+        let ports = self.nodes.iter().flat_map(|n| {
+            [n.state.http_port, n.state.primary_port].map(|port| (port, n.state.name.clone()))
+        });
         let setup = app::Setup {
             front: front.to_owned(),
             fetch: fetch.clone(),

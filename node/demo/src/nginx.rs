@@ -61,8 +61,12 @@ pub(super) fn find_program() -> anyhow::Result<PathBuf> {
 /// # Errors
 /// When the template does not fit, which a test would have found.
 pub(super) fn configuration(dir: &Path, front: &Front<'_>) -> anyhow::Result<String> {
-    let nodes = front.nodes.iter();
-    let nodes = nodes.map(|node| format!("127.0.0.1:{}", node.state.http_port));
+    let at = |port: fn(&NodeFiles) -> u16| {
+        let nodes = front.nodes.iter();
+        nodes
+            .map(|node| format!("127.0.0.1:{}", port(node)))
+            .collect()
+    };
     let listen: Vec<String> = addresses(front.listen, front.port)
         .into_iter()
         .map(|address| SocketAddr::new(address, front.port).to_string())
@@ -73,7 +77,8 @@ pub(super) fn configuration(dir: &Path, front: &Front<'_>) -> anyhow::Result<Str
         pid: text(&dir.join("nginx.pid")),
         logs: text(&dir.join("logs")),
         temp: text(&dir.join("temp")),
-        nodes: nodes.collect(),
+        nodes: at(|node| node.state.http_port),
+        primary: at(|node| node.state.primary_port),
         listen,
         host: front.host.to_owned(),
         prefix: front.prefix.to_owned(),
@@ -221,6 +226,7 @@ mod tests {
             state: NodeState {
                 name: format!("node{number}"),
                 http_port: 8500 + number,
+                primary_port: 8700 + number,
                 ops_port: 1,
                 cluster_port: 2,
             },
@@ -257,8 +263,8 @@ mod tests {
     fn the_recommended_settings_are_there() {
         let text = made(false);
         for line in [
-            "server 127.0.0.1:8501 max_fails=10 fail_timeout=2s;",
-            "server 127.0.0.1:8502 max_fails=10 fail_timeout=2s;",
+            "server 127.0.0.1:8701 max_fails=10 fail_timeout=2s;",
+            "server 127.0.0.1:8702 max_fails=10 fail_timeout=2s;",
             "server 127.0.0.1:8502 max_fails=0 backup;",
             "listen 127.0.0.1:8443 ssl;",
             "proxy_connect_timeout 500ms;",
@@ -276,11 +282,11 @@ mod tests {
             assert!(text.contains(line), "{line} is not in\n{text}");
         }
         assert!(!text.contains("proxy_ssl_verify"));
-        let non_idempotent: Vec<&str> = text
-            .lines()
-            .filter(|line| line.contains("proxy_next_upstream ") && line.contains("non_idempotent"))
-            .collect();
-        assert_eq!(non_idempotent.len(), 1, "on the validation locations only");
+        let (others, _) = text.split_once("location @resend").unwrap();
+        assert!(
+            !others.contains("non_idempotent"),
+            "a password is sent once"
+        );
     }
 
     #[test]

@@ -34,6 +34,8 @@ const OIDC_APP_PORT: u16 = 8484;
 const NODE_PORT: u16 = 8501;
 /// So many nodes have a port of one kind in a row, then come the two other kinds, and then as many further nodes.
 const PORTS_IN_A_ROW: u16 = 20;
+/// From a node's HTTP port to its primary port.
+const PRIMARY_OFFSET: u16 = 200;
 /// Nodes at the first run.
 const NODES_FIRST: usize = 3;
 
@@ -81,6 +83,9 @@ fn local_password() -> String {
 pub(super) struct NodeState {
     pub(super) name: String,
     pub(super) http_port: u16,
+    /// 0 until it has one.
+    #[serde(default)]
+    pub(super) primary_port: u16,
     pub(super) ops_port: u16,
     pub(super) cluster_port: u16,
 }
@@ -140,6 +145,9 @@ impl State {
             let node = ports.node(state.nodes.len() + 1)?;
             state.nodes.push(node);
         }
+        for node in state.nodes.iter_mut().filter(|node| node.primary_port == 0) {
+            node.primary_port = ports.primary(node.http_port)?;
+        }
         // A door that others can reach must not open with a password that everybody knows.
         for password in [&mut state.password, &mut state.admin_password] {
             if !local && password == LOCAL_PASSWORD {
@@ -162,7 +170,12 @@ impl State {
         let tcp = self.app_ports.iter_mut().chain(others);
         let nodes = self.nodes.iter_mut();
         let (of_nodes, udp): (Vec<_>, Vec<_>) = nodes
-            .map(|n| ([&mut n.http_port, &mut n.ops_port], &mut n.cluster_port))
+            .map(|n| {
+                (
+                    [&mut n.http_port, &mut n.primary_port, &mut n.ops_port],
+                    &mut n.cluster_port,
+                )
+            })
             .unzip();
         for port in tcp.chain(of_nodes.into_iter().flatten()) {
             if bind_tcp(*port).is_err() {
@@ -201,7 +214,11 @@ impl State {
             tcp.push((self.front_port, "the front door"));
         }
         let nodes = self.nodes.iter().take(nodes);
-        tcp.extend(nodes.flat_map(|n| [n.http_port, n.ops_port].map(|port| (port, &*n.name))));
+        tcp.extend(
+            nodes.flat_map(|n| {
+                [n.http_port, n.primary_port, n.ops_port].map(|port| (port, &*n.name))
+            }),
+        );
         for (port, whose) in tcp {
             if let Err(error) = bind_tcp(port) {
                 bail!(
@@ -225,7 +242,7 @@ impl State {
         let nodes = self
             .nodes
             .iter()
-            .flat_map(|n| [n.http_port, n.ops_port, n.cluster_port]);
+            .flat_map(|n| [n.http_port, n.primary_port, n.ops_port, n.cluster_port]);
         nodes
             .chain(self.app_ports)
             .chain([self.saml_app_port, self.oidc_app_port, self.front_port])
@@ -318,8 +335,19 @@ impl Ports {
         Ok(NodeState {
             name: format!("node{number}"),
             http_port: self.tcp(first)?,
+            primary_port: 0,
             ops_port: self.tcp(first + PORTS_IN_A_ROW)?,
             cluster_port: self.udp(first + 2 * PORTS_IN_A_ROW)?,
+        })
+    }
+
+    /// The primary port of another demo may be closed and look free. So only the owner of the usual port takes it.
+    fn primary(&mut self, http_port: u16) -> anyhow::Result<u16> {
+        let is_usual = (NODE_PORT..NODE_PORT + PRIMARY_OFFSET).contains(&http_port);
+        self.tcp(if is_usual {
+            http_port + PRIMARY_OFFSET
+        } else {
+            0
         })
     }
 
@@ -384,7 +412,7 @@ mod tests {
         let mut ports = more.ports();
         ports.sort_unstable();
         ports.dedup();
-        assert_eq!(ports.len(), 5 + 5 * 3, "no port is given twice");
+        assert_eq!(ports.len(), 5 + 5 * 4, "no port is given twice");
     }
 
     #[test]
@@ -434,7 +462,7 @@ mod tests {
         let mut ports = second.ports();
         ports.sort_unstable();
         ports.dedup();
-        assert_eq!(ports.len(), 5 + 3 * 3, "no port is given twice");
+        assert_eq!(ports.len(), 5 + 3 * 4, "no port is given twice");
 
         second.nodes[1].http_port = taken;
         second.keep_ports(dir.path()).unwrap();

@@ -32,6 +32,7 @@ mod once;
 mod own_names;
 mod packages;
 mod pages;
+mod partitions;
 mod passkeys;
 mod passwords;
 mod proxies;

@@ -30,6 +30,7 @@ fn another(demo: &Demo, index: usize, changes: &[&str]) -> Child {
     let socket = demo.folder().join("stranger.sock");
     for set in [
         format!("http.listen={http}"),
+        "http.primary_listen=127.0.0.1:0".to_owned(),
         format!("ops.listen={ops}"),
         format!("cluster.listen={cluster}"),
         format!("cluster.advertise={cluster}"),
@@ -114,6 +115,17 @@ fn a_node_of_another_cluster_is_refused_and_counted() {
         );
         assert_eq!(members(index), before, "node {index} took it for a member");
     }
+    let ask = |command: &str| {
+        let socket = elsewhere.folder().join("stranger.sock");
+        let output = castor().args([command, "--socket"]).arg(socket).output();
+        let output = output.expect("castor runs");
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        (output.status.code(), text)
+    };
+    wait::until("the foreign node says why it waits", LIMIT, || {
+        ask("status").1.contains("has refused it").then_some(())
+    });
+    assert_eq!(ask("start-alone"), (Some(0), "ready\n".to_owned()));
     foreign.kill().expect("the foreign node is ours");
     foreign.wait().expect("and gone");
 }

@@ -1,4 +1,4 @@
-//! Two of the three nodes that decide about one-time codes are gone for good.
+//! TOTP codes while the voters restart, or while two of three are down.
 
 use std::fs;
 use std::time::Duration;
@@ -29,6 +29,15 @@ fn the_last_voter_goes_on_as_doctor_says_and_nobody_is_signed_out() {
     let refused = codes::sign_in(&demo, 0, codes::step());
     assert_eq!(refused.status, 503, "{}", refused.body);
 
+    let allowed = demo.admin(0, &["factors", "without-quorum", "--for", "1h"]);
+    assert!(allowed.status.success(), "{allowed:?}");
+    let first = codes::step();
+    assert_eq!(codes::sign_in(&demo, 0, first).status, 201);
+    assert_eq!(codes::sign_in(&demo, 0, first).status, 401);
+    assert_eq!(demo.metric(0, "castor_factor_without_quorum_total"), 1.0);
+    demo.admin(0, &["factors", "without-quorum", "--off"]);
+    assert_eq!(codes::sign_in(&demo, 0, first + 1).status, 503);
+
     let mut table = demo.config(0);
     let factors = table["factors"].as_table_mut().expect("a section");
     factors.insert("voters".to_owned(), vec![left.name].into());
@@ -39,10 +48,29 @@ fn the_last_voter_goes_on_as_doctor_says_and_nobody_is_signed_out() {
         let is_found = says.contains("too-few-voters") || says.contains("silent-voters");
         (!is_found).then_some(())
     });
+    codes::wait_after(first);
     let step = codes::step();
     let accepted = codes::sign_in(&demo, 0, step);
     assert_eq!(accepted.status, 201, "{}", accepted.body);
     let again = codes::sign_in(&demo, 0, step);
     assert_eq!(again.status, 401, "a code works once: {}", again.body);
     person.next_ticket(&left.url, APP);
+}
+
+#[test]
+fn a_rolling_restart_refuses_no_correct_code_and_accepts_none_twice() {
+    let mut demo = Demo::start_with(&["--set", "http.rest=true", "--set", "http.drain_delay=0s"]);
+    let step = codes::step();
+    assert_eq!(codes::sign_in(&demo, 0, step).status, 201);
+    for node in 0..3 {
+        demo.stop(node);
+        demo.restart(node);
+        demo.wait_ready(node);
+    }
+    // Now only two voters are left, and both have just restarted.
+    demo.stop(0);
+    let used = codes::sign_in(&demo, 1, step);
+    assert_eq!(used.status, 401, "{}", used.body);
+    let fresh = codes::sign_in(&demo, 2, codes::step().max(step + 1));
+    assert_eq!(fresh.status, 201, "{}", fresh.body);
 }

@@ -29,10 +29,11 @@ const FORMAT: &str = "castor-setup-v1";
 /// Most bytes of all files together.
 const BYTES_MAX: u64 = 128 << 20;
 /// Each node has its own, or the setup knows them.
-const OWN: [&str; 14] = [
+const OWN: [&str; 15] = [
     "node.name",
     "node.zone",
     "http.listen",
+    "http.primary_listen",
     "http.tls.certificate",
     "http.tls.key",
     "ops.listen",

@@ -63,6 +63,14 @@ until "$program" status 2>/dev/null | grep -q "^{{ name }} is ready"; do
   [ "$left" -gt 0 ] || fail "the node runs, but is not ready after a minute; see: castor status"
   sleep 0.5
 done
+# The first node of a new cluster is alone. One that was added must meet the others, or it would be a cluster of its own.
+joined=/etc/castor/.joined
+status=$("$program" status 2>/dev/null) || true
+if ! echo "$status" | grep -q "^no other node is known"; then
+  touch "$joined"
+elif [ -e added ] && [ ! -e "$joined" ] && echo "$status" | grep "^seed " >&2; then
+  fail "the node has met no other node. Open 8445/udp between all nodes in both directions, then run this again"
+fi
 say "ready"
 # What an operator should know at once, such as a setting that the other nodes have and this one lacks.
-"$program" status 2>/dev/null | sed -n -E 's/^(degraded|differs): /{{ name }}: &/p'
+"$program" status 2>/dev/null | sed -n -E 's/^(degraded:|differs:|seed) /{{ name }}: &/p'

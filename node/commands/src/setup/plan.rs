@@ -28,6 +28,7 @@ pub(super) struct Plan {
     pub(super) application: String,
     pub(super) user: String,
     pub(super) monitoring: Vec<String>,
+    pub(super) accept_mfa_without_quorum: bool,
     /// Hosts of proxies that share `public_url`.
     pub(super) proxies: Vec<IpAddr>,
     /// The certificate that people see; `None` to have one made.
@@ -125,6 +126,7 @@ impl Reader {
             plain.then(|| text.to_owned())
         });
         let monitoring = self.monitoring();
+        let accept_mfa_without_quorum = self.flag("accept_mfa_without_quorum");
         let mut proxy = match self.table.remove("proxy") {
             Some(Value::Table(table)) => Self {
                 table,
@@ -151,6 +153,7 @@ impl Reader {
             application: application?,
             user: user?,
             monitoring,
+            accept_mfa_without_quorum,
             proxies: proxies?,
             front,
             nodes,
@@ -175,6 +178,15 @@ impl Reader {
             self.note(key, &says);
         }
         parsed
+    }
+
+    /// The value of a key that is false if it is missing.
+    fn flag(&mut self, key: &str) -> bool {
+        let found = self.table.remove(key).unwrap_or(Value::Boolean(false));
+        if !found.is_bool() {
+            self.note(key, &format!("expected true or false, found {found}"));
+        }
+        found.as_bool() == Some(true)
     }
 
     /// One address, or a list of them.

@@ -22,6 +22,7 @@ pub struct NodeText {
     /// Its zone.
     pub zone: String,
     pub http: String,
+    pub primary: String,
     pub public_url: String,
     /// `/` for the root; empty for the default.
     pub prefix: String,
@@ -36,6 +37,7 @@ pub struct NodeText {
     pub seeds: Vec<String>,
     /// The nodes that decide whether a one-time code was used before.
     pub voters: Vec<String>,
+    pub accept_without_quorum: bool,
     pub audit: String,
     /// Further sections.
     pub more: String,
@@ -54,7 +56,10 @@ pub struct NginxText {
     pub logs: String,
     /// Folder for bodies and answers; empty for the system's places.
     pub temp: String,
+    /// `http.listen` of each node.
     pub nodes: Vec<String>,
+    /// `http.primary_listen` of each node.
+    pub primary: Vec<String>,
     pub listen: Vec<String>,
     pub host: String,
     /// Path below which Castor answers; empty for the root.

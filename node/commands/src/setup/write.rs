@@ -34,8 +34,12 @@ const DAYS_LEFT: u64 = 60;
 const HTTP_PORT: u16 = 8443;
 const OPS_PORT: u16 = 8444;
 const CLUSTER_PORT: u16 = 8445;
+const PRIMARY_PORT: u16 = 8446;
+/// The file that marks a node which was added to an existing cluster, beside its certificates.
+const ADDED: &str = "added";
 /// Files in the archive of a node that do not come from the folder.
-const OWN: [&str; 7] = [
+const OWN: [&str; 8] = [
+    ADDED,
     "install",
     "castor",
     "castor.service",
@@ -209,6 +213,9 @@ impl Folder<'_> {
             let folder = folder.join(name.as_str());
             make_folder(&folder)?;
             let node = Identity::at(&folder, "node");
+            if is_set_up && !node.certificate.exists() {
+                files::write(&folder.join(ADDED), b"", PUBLIC)?;
+            }
             note(
                 secrets::node(&cluster, &node, name, of_cluster)?,
                 node.certificate,
@@ -355,6 +362,9 @@ impl Folder<'_> {
             files.push((inside, self.dir.join(common::FILES).join(path)));
         }
         archive.file("users.toml", users)?;
+        if own.join(ADDED).exists() {
+            archive.file(ADDED, b"")?;
+        }
         let mut list = "users.toml\n".to_owned();
         for (inside, path) in files {
             archive.file(&inside, &read(&path)?)?;
@@ -437,6 +447,7 @@ fn configuration(plan: &Plan, name: &NodeName, address: IpAddr) -> NodeText {
             .map(ToString::to_string)
             .unwrap_or_default(),
         http: at(address, HTTP_PORT),
+        primary: at(address, PRIMARY_PORT),
         public_url: plan.public_url.0.clone(),
         prefix: prefix.to_owned(),
         proxies: plan.proxies.iter().map(ToString::to_string).collect(),
@@ -453,6 +464,7 @@ fn configuration(plan: &Plan, name: &NodeName, address: IpAddr) -> NodeText {
             .map(|node| at(*node, CLUSTER_PORT))
             .collect(),
         voters: texts::voters(plan.nodes.keys().map(ToString::to_string)),
+        accept_without_quorum: plan.accept_mfa_without_quorum,
         audit: "/var/log/castor/audit.log".to_owned(),
         more: String::new(),
     }
@@ -460,15 +472,19 @@ fn configuration(plan: &Plan, name: &NodeName, address: IpAddr) -> NodeText {
 
 /// nginx's configuration.
 fn nginx(plan: &Plan) -> NginxText {
-    let nodes = plan.nodes.values();
+    let at = |port| {
+        let nodes = plan.nodes.values();
+        nodes
+            .map(|node| SocketAddr::new(*node, port).to_string())
+            .collect()
+    };
     let port = plan.port();
     NginxText {
         pid: "/run/nginx.pid".to_owned(),
         logs: "/var/log/nginx".to_owned(),
         temp: String::new(),
-        nodes: nodes
-            .map(|node| SocketAddr::new(*node, HTTP_PORT).to_string())
-            .collect(),
+        nodes: at(HTTP_PORT),
+        primary: at(PRIMARY_PORT),
         listen: vec![port.to_string(), format!("[::]:{port}")],
         host: plan.host().to_owned(),
         prefix: plan.public_url.path().to_owned(),

@@ -274,6 +274,10 @@ impl Demo {
         let seeds: Vec<toml::Value> = advertised.iter().map(|a| a.to_string().into()).collect();
         for index in nodes.clone() {
             let mut table = self.config(index);
+            // With the addresses that it has stored, the node would still reach its peers directly.
+            let config = &self.cluster.nodes[index].config;
+            let state = table["node"]["state_folder"].as_str().expect("a path");
+            fs::remove_file(config.with_file_name(state).join("peers")).ok();
             let cluster = table["cluster"].as_table_mut().expect("a section");
             cluster.insert("advertise".to_owned(), advertised[index].to_string().into());
             cluster.insert("seeds".to_owned(), seeds.clone().into());

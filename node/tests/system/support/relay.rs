@@ -28,6 +28,7 @@ struct Ways {
     delays: Mutex<HashMap<(SocketAddr, SocketAddr), u64>>,
     ended: AtomicBool,
     cut: AtomicBool,
+    isolated: Mutex<Option<SocketAddr>>,
     passed: AtomicU64,
 }
 
@@ -41,6 +42,8 @@ pub(crate) struct Relays {
 /// A datagram that waits for its delivery.
 struct Parcel {
     due: Instant,
+    /// The listening addresses of the two nodes.
+    between: [SocketAddr; 2],
     bytes: Vec<u8>,
     out: Arc<UdpSocket>,
     to: SocketAddr,
@@ -79,6 +82,11 @@ impl Relays {
         self.ways.cut.store(cut, Relaxed);
     }
 
+    /// Loses all data from and to the node that listens at this address. `None` ends that.
+    pub(crate) fn isolate(&self, node: Option<SocketAddr>) {
+        *self.ways.isolated.lock().expect("no relay panicked") = node;
+    }
+
     /// Number of datagrams that were forwarded.
     pub(crate) fn passed(&self) -> u64 {
         self.ways.passed.load(Relaxed)
@@ -103,6 +111,11 @@ impl Ways {
         let delays = self.delays.lock().expect("no relay panicked");
         let millis = delays.get(&(from, to)).copied().unwrap_or_default();
         wait::now() + Duration::from_millis(millis)
+    }
+
+    fn loses(&self, parcel: &Parcel) -> bool {
+        let isolated = *self.isolated.lock().expect("no relay panicked");
+        self.cut.load(Relaxed) || isolated.is_some_and(|node| parcel.between.contains(&node))
     }
 
     fn has_ended(&self) -> bool {
@@ -137,6 +150,7 @@ fn carry(ways: &Arc<Ways>, front: &Arc<UdpSocket>, node: SocketAddr) {
         });
         let parcel = Parcel {
             due: ways.due(dialler, node),
+            between: [dialler, node],
             bytes: buffer[..length].to_vec(),
             out: Arc::clone(out),
             to: node,
@@ -165,6 +179,7 @@ fn carry_back(
         };
         let parcel = Parcel {
             due: ways.due(node, dialler),
+            between: [node, dialler],
             bytes: buffer[..length].to_vec(),
             out: Arc::clone(front),
             to: dialler,
@@ -189,7 +204,7 @@ fn post(ways: &Arc<Ways>, parcels: Receiver<Parcel>) -> JoinHandle<()> {
                 assert_eq!(waited, Err(RecvTimeoutError::Timeout));
             }
             // Datagrams to a node that is down are lost, as in a real network.
-            if ways.cut.load(Relaxed) {
+            if ways.loses(&parcel) {
                 continue;
             }
             if parcel.out.send_to(&parcel.bytes, parcel.to).is_ok() {

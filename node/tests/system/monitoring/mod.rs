@@ -1,0 +1,195 @@
+//! The alert rules and the dashboard: unit tests of the rules, and a real Prometheus that watches real faults.
+//!
+//! The queries of the dashboard are run, but Grafana is not.
+
+mod prometheus;
+
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use self::prometheus::{Prometheus, Sample, shipped};
+use crate::support::demo::{Demo, READY_LIMIT};
+use crate::support::relay::Relays;
+use crate::support::wait;
+
+const APP: &str = "http://127.0.0.1:8001/monitoring";
+
+/// Above this lag, `CastorReplicationBehind` would fire for a reachable node.
+const LAG_LIMIT: Duration = Duration::from_secs(10);
+
+#[test]
+fn each_alert_fires_when_it_should_and_only_then() {
+    promtool(&[
+        "check",
+        "rules",
+        "--lint=all",
+        "--lint-fatal",
+        "castor-rules.yml",
+    ]);
+    promtool(&["test", "rules", "tests/minutes.yml", "tests/days.yml"]);
+    promtool(&[
+        "test",
+        "rules",
+        "tests/partitions.yml",
+        "tests/requests.yml",
+    ]);
+}
+
+#[test]
+fn the_first_screen_and_one_alert_name_the_node_at_fault() {
+    let mut demo = Demo::start();
+    let prometheus = Prometheus::start(&demo);
+    let nodes = [0, 1, 2].map(|index| demo.cluster_address(index));
+    // One relay for each node, so that a single link can be cut.
+    let relays = nodes.map(|node| Relays::start(&[node]));
+    let advertised = relays.each_ref().map(|relay| relay.addresses[0]);
+    demo.move_behind(&advertised);
+    wait_for(&prometheus, &["3 ready"]);
+
+    relays[0].isolate(Some(nodes[2]));
+    relays[2].isolate(Some(nodes[0]));
+    // Each end of the link now has a change that the other cannot acknowledge.
+    for node in [&demo.cluster.nodes[0], &demo.cluster.nodes[2]] {
+        demo.person().sign_in(&demo.cluster, &node.url, APP);
+    }
+    wait_for(&prometheus, &PAIR_CUT);
+    let text = prometheus.alerts()[0]["annotations"]["description"].to_string();
+    assert!(text.contains("node1 does not reach node3."), "{text}");
+
+    relays[1].isolate(Some(nodes[2]));
+    relays[2].isolate(Some(nodes[2]));
+    wait::until("node3 lags", READY_LIMIT, || {
+        let lags = prometheus.panel("Replication lag");
+        let late = |lag: &Sample| lag.value > LAG_LIMIT.as_secs_f64() + 1.0;
+        lags.iter().any(late).then_some(())
+    });
+    wait_for(&prometheus, &ISOLATED);
+    for lag in prometheus.panel("Replication lag") {
+        let is_late = lag.value > LAG_LIMIT.as_secs_f64();
+        assert_eq!(is_late, lag.label("name") == "node3", "{lag:?}");
+    }
+
+    demo.kill(2);
+    wait_for(&prometheus, &DOWN);
+    assert_names_in_all_panels(&prometheus);
+
+    // A node that starts behind the cut knows only its seeds, like a new node behind a firewall.
+    demo.restart(2);
+    let seeds = [0, 1].map(|index| format!("node3: seed silent {}", advertised[index]));
+    let mut expected = RESTARTED.to_vec();
+    expected.extend(seeds.iter().map(String::as_str));
+    wait_for(&prometheus, &expected);
+    let text = prometheus.alerts()[0]["annotations"]["description"].to_string();
+    let seed = format!("Seed {}: silent.", advertised[0]);
+    assert!(text.contains(&seed), "{text}");
+}
+
+const PAIR_CUT: [&str; 6] = [
+    "2 ready",
+    "1 last resort",
+    "node3: last resort",
+    "node1 does not reach node3",
+    "node3 does not reach node1",
+    "CastorPeerDead firing",
+];
+
+const ISOLATED: [&str; 8] = [
+    "2 ready",
+    "1 isolated",
+    "node3: isolated",
+    "node1 does not reach node3",
+    "node2 does not reach node3",
+    "node3 does not reach node1",
+    "node3 does not reach node2",
+    "CastorNodeIsolated firing node3",
+];
+
+const DOWN: [&str; 6] = [
+    "2 ready",
+    "1 down",
+    "node3: down",
+    "node1 does not reach node3",
+    "node2 does not reach node3",
+    "CastorNodeDown firing node3",
+];
+
+const RESTARTED: [&str; 6] = [
+    "2 ready",
+    "1 isolated",
+    "node3: isolated",
+    "node1 does not reach node3",
+    "node2 does not reach node3",
+    "CastorNodeIsolated firing node3",
+];
+
+/// Runs promtool in `monitoring/`.
+fn promtool(arguments: &[&str]) {
+    let done = Command::new("promtool")
+        .args(arguments)
+        .current_dir(shipped())
+        .stdin(Stdio::null())
+        .output()
+        .expect("promtool starts: `make install-tools` installs it");
+    let says = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success(), "promtool {arguments:?}: {says}");
+}
+
+/// Waits until the first screen and the alerts show these lines, in any order, and nothing else.
+fn wait_for(prometheus: &Prometheus, expected: &[&str]) {
+    let mut expected = expected.to_vec();
+    expected.sort_unstable();
+    let mut shown = Vec::new();
+    wait::poll(READY_LIMIT, || {
+        // The queries of the dashboard cost more, so they run only when no other alert is active.
+        shown = alert_lines(prometheus);
+        let is_expected = |line: &String| expected.contains(&line.as_str());
+        shown.iter().all(is_expected).then_some(())?;
+        shown.extend(screen_lines(prometheus));
+        shown.sort();
+        (shown == expected).then_some(())
+    });
+    assert_eq!(shown, expected);
+}
+
+/// Pending alerts are included, so an alert that would fire later fails the test, too.
+fn alert_lines(prometheus: &Prometheus) -> Vec<String> {
+    let line = |alert: &serde_json::Value| {
+        let labels = &alert["labels"];
+        let words = [&labels["alertname"], &alert["state"], &labels["name"]];
+        let words: Vec<&str> = words.iter().filter_map(|word| word.as_str()).collect();
+        words.join(" ")
+    };
+    prometheus.alerts().iter().map(line).collect()
+}
+
+fn screen_lines(prometheus: &Prometheus) -> Vec<String> {
+    let mut lines = Vec::new();
+    for count in prometheus.panel("Nodes") {
+        lines.push(format!("{} {}", count.value, count.label("state")));
+    }
+    for fault in prometheus.panel("Faults") {
+        let [name, state, seed] = ["name", "state", "seed"].map(|label| fault.label(label));
+        lines.push(format!("{name}: {state} {seed}").trim_end().to_owned());
+    }
+    for cell in prometheus.panel("Who reaches whom") {
+        if cell.value == 0.0 {
+            let [name, peer] = ["name", "peer"].map(|label| cell.label(label));
+            lines.push(format!("{name} does not reach {peer}"));
+        }
+    }
+    lines
+}
+
+/// Every query of the dashboard works, needs no recording rule, and calls a node by its name.
+fn assert_names_in_all_panels(prometheus: &Prometheus) {
+    for query in prometheus.queries(|_| true) {
+        assert!(!query.contains(":castor_"), "{query}");
+        for sample in prometheus.query(&query) {
+            assert_eq!(sample.label("instance"), "", "{query}");
+            for name in [sample.label("name"), sample.label("peer")] {
+                let is_node_name = ["", "node1", "node2", "node3"].contains(&name);
+                assert!(is_node_name, "{sample:?} from {query}");
+            }
+        }
+    }
+}

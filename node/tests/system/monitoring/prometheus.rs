@@ -1,0 +1,150 @@
+//! A real Prometheus that scrapes the nodes of a demo, with the shipped rules and the queries of the shipped dashboard.
+//!
+//! Only the intervals and the `for` of each alert are shorter than in production.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::demo::{Demo, START_LIMIT};
+use crate::support::person::{Person, encode};
+use crate::support::program::{Program, free_ports};
+use crate::support::wait;
+
+/// The values that Grafana would give the variables of the dashboard.
+const VARIABLES: [(&str, &str); 3] = [
+    ("$job", "castor"),
+    ("$instance", ".+"),
+    ("$__rate_interval", "1m"),
+];
+
+/// The folder with the rules and the dashboard.
+pub(super) fn shipped() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../monitoring")
+}
+
+/// One series of a query's result.
+#[derive(Debug)]
+pub(super) struct Sample {
+    labels: Value,
+    pub(super) value: f64,
+}
+
+impl Sample {
+    /// The value of a label; empty if the series does not have it.
+    pub(super) fn label(&self, name: &str) -> &str {
+        self.labels[name].as_str().unwrap_or_default()
+    }
+}
+
+/// A running Prometheus.
+pub(super) struct Prometheus {
+    _program: Program,
+    _folder: TempDir,
+    client: Person,
+    url: String,
+    dashboard: Value,
+}
+
+impl Prometheus {
+    /// Starts it, and waits until it answers queries.
+    pub(super) fn start(demo: &Demo) -> Self {
+        let folder = tempfile::tempdir().expect("a folder for Prometheus");
+        let config = write_config(demo, folder.path());
+        let [port] = free_ports();
+        let mut command = Command::new("prometheus");
+        command.arg("--config.file").arg(config);
+        command.arg("--storage.tsdb.path").arg(folder.path());
+        command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
+        let program = Program::start(&command, folder.path(), port);
+        let (mut client, url) = (demo.person(), format!("http://127.0.0.1:{port}"));
+        wait::until("Prometheus is ready", START_LIMIT, || {
+            (client.get(&format!("{url}/-/ready")).status == 200).then_some(())
+        });
+        let dashboard = fs::read(shipped().join("castor-dashboard.json")).expect("the dashboard");
+        Self {
+            _program: program,
+            _folder: folder,
+            client,
+            url,
+            dashboard: serde_json::from_slice(&dashboard).expect("the dashboard is JSON"),
+        }
+    }
+
+    /// The alerts that are pending or firing.
+    pub(super) fn alerts(&self) -> Vec<Value> {
+        list(&self.api("alerts")["alerts"]).to_vec()
+    }
+
+    /// The present result of the panel with this title, which has one query.
+    pub(super) fn panel(&self, title: &str) -> Vec<Sample> {
+        let queries = self.queries(|panel| panel["title"] == title);
+        assert_eq!(queries.len(), 1, "queries of the panel {title}");
+        self.query(&queries[0])
+    }
+
+    /// The queries of the chosen panels, with their variables replaced.
+    pub(super) fn queries(&self, choose: impl Fn(&Value) -> bool) -> Vec<String> {
+        let panels = list(&self.dashboard["panels"]).iter();
+        let panels = panels.filter(|panel| choose(panel));
+        let targets = panels.flat_map(|panel| list(&panel["targets"]));
+        let expand = |target: &Value| {
+            let query = target["expr"].as_str().expect("a query").to_owned();
+            let variables = VARIABLES.iter();
+            variables.fold(query, |query, (name, value)| query.replace(name, value))
+        };
+        targets.map(expand).collect()
+    }
+
+    /// The present result of a query.
+    pub(super) fn query(&self, query: &str) -> Vec<Sample> {
+        let data = self.api(&format!("query?query={}", encode(query)));
+        let sample = |series: &Value| {
+            let value = series["value"][1].as_str().and_then(|v| v.parse().ok());
+            Sample {
+                labels: series["metric"].clone(),
+                value: value.expect("a number"),
+            }
+        };
+        list(&data["result"]).iter().map(sample).collect()
+    }
+
+    fn api(&self, path: &str) -> Value {
+        let url = format!("{}/api/v1/{path}", self.url);
+        let answer = self.client.clone().get(&url);
+        assert_eq!(answer.status, 200, "{url}: {}", answer.body);
+        let mut body: Value = serde_json::from_str(&answer.body).expect("JSON");
+        body["data"].take()
+    }
+}
+
+/// Writes the configuration and a copy of the rules, and returns the path of the configuration.
+fn write_config(demo: &Demo, folder: &Path) -> PathBuf {
+    let rules = fs::read_to_string(shipped().join("castor-rules.yml")).expect("the rules");
+    let shorten = |line: &str| match line.split_once("  for: ") {
+        Some((indent, _)) => format!("{indent}  for: 1s\n"),
+        None => format!("{line}\n"),
+    };
+    let rules: String = rules.lines().map(shorten).collect();
+    fs::write(folder.join("rules.yml"), rules).expect("the rules can be written");
+    let urls = demo.cluster.nodes.iter().map(|node| &node.ops_url);
+    let targets: Vec<&str> = urls
+        .map(|url| url.trim_start_matches("http://").trim_end_matches('/'))
+        .collect();
+    // JSON is YAML, too.
+    let config = json!({
+        "global": {"scrape_interval": "1s", "evaluation_interval": "500ms"},
+        "rule_files": ["rules.yml"],
+        "scrape_configs": [{"job_name": "castor", "static_configs": [{"targets": targets}]}],
+    });
+    let path = folder.join("prometheus.yml");
+    fs::write(&path, config.to_string()).expect("the configuration can be written");
+    path
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
