@@ -12,6 +12,7 @@ castor_users_file: ""
 castor_services: ""
 castor_zone: ""
 castor_http_port: 8443
+castor_primary_port: 8446
 castor_cluster_port: 8445
 castor_trusted_proxies: "{{ groups['castor_proxy'] | default([]) | map('extract', hostvars, 'castor_address') | select('defined') | list }}"
 castor_request_id_header: "{{ 'Castor-Request-Id' if groups['castor_proxy'] | default([]) else '' }}"

@@ -46,11 +46,15 @@ def set_line(text: str, key: str, value: Optional[str]) -> str:
     return re.sub(rf"(?m)^{key} = .*\n", lambda _: line, text)
 
 
+def with_ports(line: str, wanted: Dict[str, Any]) -> str:
+    """Replaces the default ports in a line with those of the inventory."""
+    names = {"8443": "http_port", "8445": "cluster_port", "8446": "primary_port"}
+    return re.sub(r':(8443|8445|8446)(?=[" ])', lambda port: f":{wanted[names[port[1]]]}", line)
+
+
 def node_text(text: str, wanted: Dict[str, Any]) -> str:
     """The configuration of a node."""
-    ports = {":8443\"": f":{wanted['http_port']}\"", ":8445\"": f":{wanted['cluster_port']}\""}
-    for old, new in ports.items():
-        text = re.sub(r"(?m)^(listen|seeds) = .*$", lambda line: line[0].replace(old, new), text)
+    text = re.sub(r"(?m)^(listen|primary_listen|seeds) = .*$", lambda line: with_ports(line[0], wanted), text)
     text = set_line(text, "trusted_proxies", json.dumps(wanted["trusted_proxies"]))
     header = wanted["request_id_header"]
     text = set_line(text, "request_id_header", json.dumps(header) if header else None)
@@ -98,8 +102,8 @@ def archive(wanted: Dict[str, Any], folder: Path) -> Dict[str, Any]:
                 files[f"services/{path.relative_to(services)}"] = path.read_bytes()
     files.update({name: text.encode() for name, text in wanted["files"].items()})
     if host == "proxy":
-        port = f":{wanted['http_port']} max_fails"
-        files["nginx.conf"] = files["nginx.conf"].replace(b":8443 max_fails", port.encode())
+        text = re.sub(r"(?m)^ +server .* max_fails", lambda line: with_ports(line[0], wanted), files["nginx.conf"].decode())
+        files["nginx.conf"] = text.encode()
     else:
         files["castor"] = Path(wanted["program"]).read_bytes()
         files["castor.toml"] = node_text(files["castor.toml"].decode(), wanted).encode()

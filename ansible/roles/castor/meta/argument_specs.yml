@@ -68,6 +68,10 @@ argument_specs:
         description: TCP port of the CAS listener. It speaks HTTPS with http.pem.
         type: int
         default: 8443
+      castor_primary_port:
+        description: TCP port that nginx prefers. It is open only while the node reaches the majority of the cluster.
+        type: int
+        default: 8446
       castor_cluster_port:
         description: UDP port for replication and gossip.
         type: int

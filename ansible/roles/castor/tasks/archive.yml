@@ -36,6 +36,7 @@
       files: "{{ dict(castor_own.keys() | zip(query('ansible.builtin.file', *castor_own.values(), rstrip=False))) if castor_own else {} }}"
       services: "{{ castor_services }}"
       http_port: "{{ castor_http_port }}"
+      primary_port: "{{ castor_primary_port }}"
       cluster_port: "{{ castor_cluster_port }}"
       trusted_proxies: "{{ castor_trusted_proxies }}"
       request_id_header: "{{ castor_request_id_header }}"

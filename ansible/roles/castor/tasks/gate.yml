@@ -1,6 +1,6 @@
 ---
 # Every node must say that it and all others are ready. One alone would say so even if the network between them is divided.
-# A node that has just started does not vote on one-time codes for a minute. If most were such nodes, nobody could use a code.
+# A node that has just started may not vote on one-time codes yet. If most were such nodes, nobody could use a code.
 - name: Ask each node whether all are ready
   ansible.builtin.shell: test ! -e /etc/castor/castor.toml || castor status --json
   environment:
@@ -13,14 +13,18 @@
   vars:
     # Those that this play has looked at. The others may not be installed yet.
     castor_nodes: "{{ groups['castor'] | map('extract', hostvars, 'castor_state') | select('defined') | list }}"
+    # Not by the exit code: that is 3 for a seed that is not installed yet, or was removed.
+    castor_seen: "{{ castor_status.stdout | from_json if castor_status.stdout else {} }}"
   check_mode: false
   changed_when: false
+  failed_when: castor_status.rc not in [0, 3]
   register: castor_status
   until: >-
-    castor_status.rc == 0 and
-    (castor_status.stdout == '' or
-    ((castor_status.stdout | from_json).members | length >= castor_nodes | length - 1 and
-    (castor_status.stdout | from_json).votes_on_codes_in_seconds | default(0, true) == 0))
+    (castor_status.rc == 0 and castor_status.stdout == '') or
+    (castor_seen.state | default('') == 'ready' and
+    castor_seen.members | selectattr('state', 'equalto', 'ready') | selectattr('link') | list | length == castor_seen.members | length and
+    castor_seen.members | length >= castor_nodes | length - 1 and
+    castor_seen.votes_on_codes_in_seconds | default(0, true) == 0)
   retries: 150
   delay: 1
 
