@@ -120,6 +120,8 @@ within 20 "a cluster without cas3" on 10.0.0.4 'castor status'
 # It has what somebody wrote on the others.
 on 10.0.0.4 'grep -q "^bind_dn" /etc/castor/castor.toml && cmp /etc/castor/ldap-password - && castor status' <<<secret >"$work/said"
 if grep '^differs.*settings' "$work/said"; then exit 1; fi
+# After its next start it would report the removed node as an unreachable seed.
+on 10.0.0.4 "sed -i 's/\"10.0.0.3:8445\", *//' /etc/castor/castor.toml"
 
 # An upgrade leaves the node alone, a removal what it had, and a purge its keys.
 package '[ ! -e /usr/local/bin/castor ] && [ ! -e /etc/systemd/system/castor.service ] && pgrep -x castor >before'
