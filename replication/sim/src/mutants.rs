@@ -9,7 +9,7 @@ use castor_mutants::Mutant;
 
 use crate::fleet::{self, Bounds};
 use crate::invariants::NAMES;
-use crate::plan::{Plan, contended};
+use crate::plan::{PERIOD, Plan, contended};
 use crate::progress::{Progress, say, tell};
 use crate::run::{self, Outcome, Until};
 use crate::world::Story;
@@ -167,14 +167,12 @@ fn hunt(kept: FindingSeed, jobs: usize, budget: u64) -> Option<Outcome> {
     let mut found: Option<Outcome> = None;
     fleet::run(
         &bounds,
-        // Every second seed is of a kind in which votes compete.
+        // Half of the seeds are of the kind that found it last, and a quarter of a kind in which votes compete.
         |at| {
-            (at < budget).then(|| {
-                if at % 2 == 0 {
-                    at / 2
-                } else {
-                    contended(at / 2)
-                }
+            (at < budget).then(|| match at % 4 {
+                1 => at / 4,
+                3 => contended(at / 4),
+                _ => kept.seed.unwrap_or(0) % PERIOD + at / 2 * PERIOD,
             })
         },
         |seed| planted(kept.mutant, seed, Until::This(kept.breaks)),

@@ -43,11 +43,13 @@ pub enum Fault {
     SiteLoss,
     /// Another list of voters on one-time codes is configured, and the nodes start again one after the other.
     NewVoters,
+    /// A voter restarts, and then forms a quorum with those that have missed the latest decisions.
+    ForgetfulQuorum,
 }
 
 impl Fault {
     /// All kinds of faults.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Crash,
         Self::Drain,
         Self::Cut,
@@ -62,6 +64,7 @@ impl Fault {
         Self::LineCut,
         Self::SiteLoss,
         Self::NewVoters,
+        Self::ForgetfulQuorum,
     ];
 
     /// How often runs of this flavour choose it.
@@ -83,7 +86,7 @@ impl Fault {
             (Self::NewVoters, Codes) => 10,
             (Self::Crash | Self::Cut | Self::Partition | Self::VoteStorm, Codes) => 6,
             (Self::ClockStep, Codes) => 3,
-            (Self::NewVoters, _) => 0,
+            (Self::NewVoters | Self::ForgetfulQuorum, _) => 0,
             (Self::Crash | Self::Cut | Self::Partition | Self::Stop, Refresh) => 6,
             (Self::VoteStorm, Contention) => 20,
             (_, Contention) => 1,
@@ -102,6 +105,7 @@ impl Fault {
 enum Relief {
     Start(usize),
     Mend(Vec<(usize, usize)>),
+    Cut(usize, usize),
     Calm,
     VotesCalm,
     Smooth(usize, usize),
@@ -114,6 +118,7 @@ enum Relief {
 pub struct Nemesis {
     random: Random,
     flavour: Flavour,
+    keeps_voters: bool,
     weather: Weather,
     every: u64,
     next_fault: u64,
@@ -131,6 +136,7 @@ impl Nemesis {
         Self {
             random: Random::new(plan.seed, "faults"),
             flavour: plan.flavour,
+            keeps_voters: plan.keeps_voters(),
             weather: plan.weather,
             every: plan.fault_every,
             next_fault: now + plan.fault_every,
@@ -159,7 +165,10 @@ impl Nemesis {
             }
         }
         if self.next_fault <= world.now {
-            let fault = self.choose();
+            let fault = match self.choose() {
+                Fault::NewVoters if self.keeps_voters => Fault::ForgetfulQuorum,
+                fault => fault,
+            };
             if self.strike(world, fault) {
                 *self.done.entry(fault).or_default() += 1;
                 // Some faults follow each other quickly, because this is harder for the cluster.
@@ -265,6 +274,7 @@ impl Nemesis {
             }
             Fault::ClockStep => return self.step_clock(world, victim, end),
             Fault::NewVoters => return self.change_voters(world, other),
+            Fault::ForgetfulQuorum => self.form_forgetful_quorum(world, victim),
         }
         true
     }
@@ -331,6 +341,25 @@ impl Nemesis {
         true
     }
 
+    fn form_forgetful_quorum(&mut self, world: &mut World, victim: usize) {
+        let voters = world.voters[victim].len();
+        let others = (0..voters).filter(|i| *i != victim);
+        let behind: Vec<usize> = others.take((voters - 1) / 2).collect();
+        let side: Vec<bool> = (0..world.size()).map(|i| behind.contains(&i)).collect();
+        let mut cuts = split(world, &side);
+        let restart = world.now + self.random.between(3_000, 8_000) * MS;
+        self.later(restart, Relief::Restart(victim));
+        let to_behind = behind.iter().map(|i| (victim, *i));
+        self.later(restart, Relief::Mend(to_behind.collect()));
+        if self.random.once_in(2) {
+            for informed in (0..world.size()).filter(|i| *i != victim && !side[*i]) {
+                self.later(restart, Relief::Cut(victim, informed));
+                cuts.push((victim, informed));
+            }
+        }
+        self.later(restart + 20_000 * MS, Relief::Mend(cuts));
+    }
+
     /// Makes the clock of one host wrong before any node has started.
     pub fn begin(&mut self, world: &mut World) {
         if self.flavour == Flavour::Codes {
@@ -379,6 +408,7 @@ impl Nemesis {
             }
             Relief::Start(_) => {}
             Relief::Mend(ways) => ways.into_iter().for_each(|(a, b)| world.mend(a, b)),
+            Relief::Cut(a, b) => world.cut(a, b),
             Relief::Calm => {
                 world.disturb_all();
                 world.weather = self.weather;

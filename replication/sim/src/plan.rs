@@ -149,6 +149,10 @@ const REFRESH_AT: u64 = 15;
 /// The same for runs with `cluster.expect`, and for those whose silent seeds refuse.
 const EXPECT_AT: u64 = 3;
 const REFUSE_AT: u64 = 11;
+/// Seeds that differ by a multiple of this have the same place in all these patterns.
+pub const PERIOD: u64 = 8 * PLACES;
+/// One in four of the seeds with `Codes`.
+const KEEPS_VOTERS_AT: u64 = CODES_AT + 4 * PLACES;
 
 /// The seeds from this one on have the flavour `Thirty`. No simulated year gets so far.
 pub const THIRTY_FROM: u64 = 30_000_000_000;
@@ -204,6 +208,11 @@ impl Plan {
     /// Whether an empty node needs a majority of all nodes to start a cluster.
     pub fn expects_all(&self) -> bool {
         self.seed < THIRTY_FROM && self.seed % (2 * PLACES) == EXPECT_AT
+    }
+
+    /// Whether the list of voters stays, so that a restarted voter can recover its votes.
+    pub fn keeps_voters(&self) -> bool {
+        self.seed % PERIOD == KEEPS_VOTERS_AT
     }
 
     /// Whether a seed that has not answered counts as one that has refused.

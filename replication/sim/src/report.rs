@@ -193,6 +193,7 @@ impl Fault {
             Self::LineCut => "cuts between sites",
             Self::SiteLoss => "lost sites",
             Self::NewVoters => "new voters",
+            Self::ForgetfulQuorum => "forgetful quorums",
         }
     }
 }
