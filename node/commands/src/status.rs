@@ -83,7 +83,7 @@ fn connectivity(status: &Status) -> String {
         out.push('\n');
     }
     if status.mfa_quorum == Some(false) {
-        out.push_str("no MFA quorum: this node reaches no majority of factors.voters that vote\n");
+        out.push_str("no MFA quorum: most of factors.voters are unreachable or have just started; see `castor factors without-quorum`\n");
     }
     out
 }

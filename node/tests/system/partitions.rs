@@ -91,6 +91,13 @@ fn both_sides_of_a_partition_keep_their_users_and_name_the_missing_nodes() {
     let page = leaver.get(&format!("{}/logout", nodes[0].url));
     assert!(page.body.contains("could not be told"), "{}", page.body);
     assert_eq!(demo.metric(0, "castor_logout_partial_total"), 1.0);
+    for _ in 0..2 {
+        let mut user = demo.person();
+        user.sign_in(&demo.cluster, &nodes[2].url, APP);
+        let page = user.get(&format!("{}/logout", demo.cluster.front)).body;
+        assert!(!page.contains("no session to end"), "{page}");
+    }
+    assert_eq!(demo.metric(2, "castor_logout_partial_total"), 2.0);
     let (code, status) = run_json(&demo, 0, &["status"]);
     assert_eq!(code, Some(3));
     assert_eq!(status["reaches"][&nodes[1].name], json!([nodes[0].name]));

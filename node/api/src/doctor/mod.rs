@@ -22,9 +22,10 @@ pub use picture::{
 /// Unix epoch.
 pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
     let mut checks = vec![
+        // First, because an isolated node takes all others for dead.
+        ("seeds and majority", reach::examine(&picture.status)),
         ("nodes", nodes::states(picture)),
         ("links", nodes::links(picture)),
-        ("seeds and majority", reach::examine(&picture.status)),
         ("size of datagrams", nodes::datagrams(picture)),
         ("clocks", nodes::clocks(&picture.status)),
         ("key rings", nodes::keys(picture)),

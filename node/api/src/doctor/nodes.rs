@@ -73,7 +73,8 @@ pub(super) fn states(picture: &Picture) -> Outcome {
         if !running.contains(node.as_str()) {
             let says = format!("{node} is dead: no node has a link to it.");
             let remedy = format!(
-                "Start it, or run `castor members remove {node}` if it will not come back."
+                "If it runs, open the cluster port in the firewall. Otherwise start it, or run `castor members remove {node}` \
+                 if it will not come back."
             );
             findings.push(finding("node-down", says, remedy));
         } else if !matches!(state.as_str(), "ready" | "dead") {
@@ -105,8 +106,8 @@ pub(super) fn links(picture: &Picture) -> Outcome {
                 .collect();
             if !missing.is_empty() {
                 let says = format!("Both nodes run, but {}.", missing.join(", and "));
-                let remedy = "Open the cluster port, 8445/udp, between them in both directions, and look for `no link to peer` \
-                              in their logs.";
+                let remedy = "Open the UDP port of `cluster.listen` between them in both directions. If one refuses the other, its \
+                              log has `no link to peer`.";
                 findings.push(([*one, *other], finding("no-link", says, remedy)));
             }
         }
@@ -426,7 +427,8 @@ pub(super) fn voters(picture: &Picture) -> Outcome {
     let left = left.take(if running.len() < 3 { 1 } else { 3 });
     let left: Vec<String> = left.map(|node| format!("\"{node}\"")).collect();
     let remedy = format!(
-        "Start these nodes, or correct their names in the files of all nodes. If {missing} stay off for good: set \
+        "Start or reconnect these nodes, or correct their names in the files of all nodes. Meanwhile, `castor factors \
+         without-quorum --for 4h` lets this node accept codes. If {missing} are off, and stay off for good: set \
          `factors.voters = [{}]` in `castor.toml` of every node that runs, and run `systemctl reload castor` there. Nobody is \
          signed out, and codes work after a minute.",
         left.join(", ")
@@ -434,7 +436,8 @@ pub(super) fn voters(picture: &Picture) -> Outcome {
     Outcome::bad(
         "too-few-voters",
         format!(
-            "Every one-time code is refused, because {missing} of `factors.voters` cannot be reached."
+            "There is no MFA quorum, because {missing} of `factors.voters` cannot be reached. TOTP codes and passkeys are \
+             refused, unless an operator has allowed them."
         ),
         remedy,
     )
@@ -480,7 +483,7 @@ fn awake(picture: &Picture, voters: usize, there: &[&String]) -> Outcome {
                 "One-time codes cannot be checked for another {seconds} s, because most of `factors.voters` have just started or \
                  taken another list, or their clocks differ."
             ),
-            "Wait. Next time, leave a minute between the restarts of nodes.",
+            "Wait. A voter recovers faster if all other voters are running.",
         ),
     }
 }

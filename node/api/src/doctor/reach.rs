@@ -30,7 +30,7 @@ pub(super) fn examine(status: &Status) -> Outcome {
     let cut_off = (is_cut_off && status.state == "ready").then(|| {
         let missing = status.missing().join(", ");
         let says = format!("{node} reaches no majority of the cluster. It lacks {missing}.");
-        let remedy = "If they run, open the cluster port, 8445/udp, between them and this node in both directions.";
+        let remedy = "If they run, open the UDP port of `cluster.listen` between them and this node in both directions.";
         finding("node-isolated", says, remedy)
     });
     Outcome::of(blocked.into_iter().chain(cut_off).chain(seeds).collect())

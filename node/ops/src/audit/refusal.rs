@@ -98,8 +98,8 @@ reasons! {
         "Codes are switched off for this person after too many wrong ones. Somebody may know the password: make sure who \
          is asking, let the person change it, and run `castor factors pass NAME`. Codes work again once the pass is used.",
     FactorNotNow = "second_factor_not_checked":
-        "The code could not be checked just then, and may have been right. For about a minute after a start the nodes cannot \
-         check codes. Let the person try again; if it stays, an administrator should run `castor doctor`.",
+        "The code could not be checked just then, and may have been right. Most of `factors.voters` were down, cut off, or had \
+         just started. Let the person try again; if it stays, an administrator should run `castor doctor`.",
     DuoDenied = "duo_denied":
         "Duo has not confirmed the person: they declined, or a policy at Duo refuses them. Duo's Admin Panel says why.",
     DuoDown = "duo_down":

@@ -13,7 +13,7 @@ use http::{HeaderValue, StatusCode};
 use super::front_logout::Last;
 use super::request::{RequestContext, set_cookie};
 use crate::slo::{By, ForBrowser, FrontNotice, Reason, Receipt, SessionEnd};
-use castor_cluster::tickets::{Found, TicketError};
+use castor_cluster::tickets::{Found, Retry, TicketError};
 use castor_ops::audit::Action;
 use castor_web::cookies::{self, Presented};
 use castor_web::headers::Needs;
@@ -77,6 +77,13 @@ impl RequestContext<'_> {
     /// Signs the browser out, tells the applications, and goes on to the last stop.
     pub(crate) async fn sign_out(&self, asked_by: Option<String>, last: Option<Last>) -> Response {
         let presented = self.presented();
+        // Only a node that has the session knows its user and its services.
+        if self.retry() == Retry::ByProxy
+            && let Some(id) = presented.held()
+            && matches!(self.sso.tickets.session(id).await, Found::Unplaced)
+        {
+            return self.error(ErrorKind::Unready);
+        }
         let outcome = match self.end(&presented, Way::Browser, asked_by).await {
             Ok(outcome) => outcome,
             // The cookie stays, so that the person can try again.
