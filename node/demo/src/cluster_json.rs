@@ -52,6 +52,8 @@ pub(super) struct ClusterNode {
     pub(super) name: String,
     /// The node's own address, with the context path.
     pub(super) url: String,
+    /// The same on the port of `http.primary_listen`, which nginx tries first.
+    pub(super) primary_url: String,
     pub(super) ops_url: String,
     pub(super) admin_socket: PathBuf,
     /// None while the node does not run: 0 would name a script's own process group.
@@ -110,6 +112,7 @@ mod tests {
             nodes: vec![ClusterNode {
                 name: "node1".into(),
                 url: "http://127.0.0.1:8501/cas".into(),
+                primary_url: "http://127.0.0.1:8701/cas".into(),
                 ops_url: "http://127.0.0.1:8521".into(),
                 admin_socket: "/d/admin.sock".into(),
                 pid: Some(1),
@@ -148,7 +151,15 @@ mod tests {
         );
         assert_eq!(
             keys(&json["nodes"][0]),
-            ["name", "url", "ops_url", "admin_socket", "pid", "config"]
+            [
+                "name",
+                "url",
+                "primary_url",
+                "ops_url",
+                "admin_socket",
+                "pid",
+                "config"
+            ]
         );
         let mode = std::fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);

@@ -90,8 +90,11 @@ impl NodeFiles {
 
     /// The node's own address, with the context path.
     pub(super) fn url(&self) -> String {
+        self.url_on(self.state.http_port)
+    }
+
+    pub(super) fn url_on(&self, port: u16) -> String {
         let scheme = if self.tls { "https" } else { "http" };
-        let port = self.state.http_port;
         format!("{scheme}://{}:{port}{}", self.host, self.prefix)
     }
 

@@ -447,6 +447,7 @@ impl Up<'_> {
         let nodes = self.parts.fleet.nodes.iter().map(|node| ClusterNode {
             name: node.files.state.name.clone(),
             url: node.files.url(),
+            primary_url: node.files.url_on(node.files.state.primary_port),
             ops_url: node.files.ops_url(),
             admin_socket: node.files.admin_socket.clone(),
             pid: node.pid(),

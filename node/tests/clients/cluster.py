@@ -58,7 +58,8 @@ class Cluster:
     def kill(self, answer: requests.Response) -> None:
         """Kills the node that gave this answer."""
         address = answer.headers["castor-demo-upstream"].split(",")[-1].strip()
-        name = next(node["name"] for node in self.says["nodes"] if urlsplit(node["url"]).netloc == address)
+        nodes = self.says["nodes"]
+        name = {urlsplit(node[url]).netloc: node["name"] for node in nodes for url in ("url", "primary_url")}[address]
         pid = self.pids()[name]
         assert pid, f"{name} does not run, and has answered"
         os.kill(pid, signal.SIGKILL)
