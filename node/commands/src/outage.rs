@@ -64,12 +64,16 @@ pub(super) struct WithoutQuorumArgs {
     json: bool,
 }
 
-fn parse_time(text: &str) -> Result<Duration, &'static str> {
+#[derive(Debug, thiserror::Error)]
+#[error("expected a time from 1s to 24h, such as 4h")]
+struct InvalidTime;
+
+fn parse_time(text: &str) -> Result<Duration, InvalidTime> {
     match Period::from_toml(&text.into(), Path::new("")) {
         Ok(Period(time)) if (Duration::from_secs(1)..=WITHOUT_QUORUM_MAX).contains(&time) => {
             Ok(time)
         }
-        _ => Err("expected a time from 1s to 24h, such as 4h"),
+        _ => Err(InvalidTime),
     }
 }
 
