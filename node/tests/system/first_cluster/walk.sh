@@ -115,6 +115,12 @@ on 10.0.0.1 'castor keys rotate'
 
 # A fourth node comes and the third one goes, by the other page.
 echo 'cas4 = "10.0.0.4"' >>cluster.toml
+# First its firewall rule is forgotten.
+on 10.0.0.1 'castor setup export' | bin/castor setup write cluster.toml --from - >"$work/said"
+on 10.0.0.4 'ip route add blackhole 10.0.0.0/30'
+if on 10.0.0.4 'tar -xf - && cas4/install' <cluster/cas4.tar >"$work/said" 2>&1; then echo "a lone node was installed"; exit 1; fi
+grep -q 'has met no other node' "$work/said"
+on 10.0.0.4 'systemctl stop castor && ip route del blackhole 10.0.0.0/30'
 run cluster.md
 within 20 "a cluster without cas3" on 10.0.0.4 'castor status'
 # It has what somebody wrote on the others.
