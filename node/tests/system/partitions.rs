@@ -13,8 +13,8 @@ use crate::support::wait;
 const APP: &str = "http://127.0.0.1:8001/partitions";
 const LIMIT: Duration = Duration::from_secs(30);
 
-fn start_behind_relays() -> (Demo, Relays) {
-    let mut demo = Demo::start();
+fn start_behind_relays(options: &[&str]) -> (Demo, Relays) {
+    let mut demo = Demo::start_with(options);
     let nodes: Vec<_> = (0..3).map(|node| demo.cluster_address(node)).collect();
     let relays = Relays::start(&nodes);
     demo.move_behind(&relays.addresses);
@@ -67,7 +67,7 @@ fn run_json(demo: &Demo, node: usize, command: &[&str]) -> (Option<i32>, Value) 
 
 #[test]
 fn both_sides_of_a_partition_keep_their_users_and_name_the_missing_nodes() {
-    let (demo, relays) = start_behind_relays();
+    let (demo, relays) = start_behind_relays(&[]);
     let nodes = &demo.cluster.nodes;
     let mut leaver = demo.person();
     leaver.sign_in(&demo.cluster, &nodes[0].url, APP);
@@ -112,7 +112,7 @@ fn both_sides_of_a_partition_keep_their_users_and_name_the_missing_nodes() {
 
 #[test]
 fn a_node_that_restarts_behind_a_firewall_serves_only_as_the_last_one() {
-    let (mut demo, relays) = start_behind_relays();
+    let (mut demo, relays) = start_behind_relays(&[]);
     let mut user = demo.person();
     user.sign_in(&demo.cluster, &demo.cluster.front, APP);
     relays.isolate(Some(demo.cluster_address(2)));
@@ -131,6 +131,20 @@ fn a_node_that_restarts_behind_a_firewall_serves_only_as_the_last_one() {
     demo.kill(1);
     user.sign_in(&demo.cluster, &demo.cluster.front, APP);
     assert_sso_works(&demo, &mut user);
+}
+
+#[test]
+fn an_isolated_node_that_has_forgotten_its_peers_still_keeps_cookies() {
+    let (demo, relays) = start_behind_relays(&["--set", "cluster.forget_after=1m"]);
+    relays.isolate(Some(demo.cluster_address(2)));
+    wait_for(&demo, 2, "isolated");
+    wait::until("the peers are forgotten", 4 * LIMIT, || {
+        (demo.status(2)["members"] == json!([])).then_some(())
+    });
+    let mut user = demo.person();
+    user.sign_in(&demo.cluster, &demo.cluster.nodes[0].url, APP);
+    assert_cookie_stays(&demo, 2, &mut user);
+    wait_for_primary_port(&demo, 2, false);
 }
 
 #[test]

@@ -111,7 +111,7 @@ impl Caller {
             let after = self.shared.config.forget_after;
             let now = clock::instant();
             // Before the engine forgets the member, so that a seed is missed without a gap (rule 38).
-            if now.duration_since(self.heard_at) > after / 2 {
+            if now.duration_since(self.heard_at) > self.shared.config.gossip.forget_after / 2 {
                 self.shared.registry().fell_silent(self.address);
             }
             if self.shared.registry().forget(&self.address, now, after) {
