@@ -150,6 +150,8 @@ pub enum Command {
         /// The applications.
         services: Vec<(ServiceKey, ServiceUse)>,
     },
+    /// Record a use of this reusable ticket, so that it does not become idle (rule 17).
+    Touch(TicketKey),
     /// A sign-in failed, and counts against these keys (rule 25).
     Failed(Vec<FailureKey>),
     /// Forgive the failures of these keys.

@@ -388,6 +388,7 @@ impl Engine {
             Command::Find { key, everyone } => self.find(number, key, everyone),
             Command::Told { key, services } => self.mark_told(number, key, services),
             Command::Adopt { key, services } => self.adopt(number, key, services),
+            Command::Touch(key) => self.touch(number, key),
             Command::Failed(keys) => {
                 self.failed(&keys);
                 self.reply(number, Reply::Done);

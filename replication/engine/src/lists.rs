@@ -287,6 +287,12 @@ impl Lists {
         visit.map_or(0, |visit| visit.stamp)
     }
 
+    /// When any application was last visited; 0 if never.
+    pub(super) fn last_stamp(&self) -> WallMs {
+        let visits = read(&self.0).visits;
+        visits.iter().map(|visit| visit.stamp).max().unwrap_or(0)
+    }
+
     /// The visited and the told applications, unpacked.
     pub(super) fn unpack(&self, known: &UrlTable) -> (Vec<Of<ServiceUse>>, Vec<Of<WallMs>>) {
         let held = read(&self.0);

@@ -151,6 +151,10 @@ impl Record {
         urls.read(|known| self.lists.stamp(service, known))
     }
 
+    pub(super) fn last_visit(&self) -> WallMs {
+        self.lists.last_stamp()
+    }
+
     /// Joins a change and updates the digest. The second number in the result says by how many bytes the
     /// shared URLs grew, as estimated.
     pub(super) fn join(

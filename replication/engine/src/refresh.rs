@@ -67,6 +67,16 @@ impl Newest {
 }
 
 impl Engine {
+    /// Records a use. Nobody waits for the peers: a node asks them before it refuses a ticket as idle.
+    pub(super) fn touch(&mut self, command: u64, key: TicketKey) {
+        if let Some(known) = self.store.outline(&key) {
+            let mut change = Entry::bottom(key, known.kind, known.hard_expiry);
+            change.last_used = self.own();
+            self.publish_use(change);
+        }
+        self.reply(command, Reply::Done);
+    }
+
     /// Answers which token follows the one that was shown, or ends the grant.
     pub(super) fn refresh(&mut self, command: u64, key: TicketKey, shown: u64) {
         let own = self.own();

@@ -356,6 +356,12 @@ impl Store {
             .unwrap_or(0)
     }
 
+    /// When a session last got a service or proxy ticket; 0 if never.
+    pub fn last_visit(&self, key: &TicketKey) -> WallMs {
+        let table = self.table(key);
+        table.read(key, |record| record.last_visit()).unwrap_or(0)
+    }
+
     /// A copy of the state of one ticket, without its applications.
     pub(super) fn outline(&self, key: &TicketKey) -> Option<Outline> {
         self.table(key).read(key, |record| record.outline())

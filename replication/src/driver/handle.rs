@@ -459,6 +459,16 @@ impl Handle {
             .map(|_| ())
     }
 
+    /// Records a use of a session or grant; the peers learn of it a moment later.
+    ///
+    /// # Errors
+    /// Too many requests are under way, or replication has stopped.
+    pub async fn touch(&self, key: TicketKey) -> Result<(), RequestError> {
+        self.ask(Request::Command(Command::Touch(key)))
+            .await
+            .map(|_| ())
+    }
+
     /// Counts a failed sign-in against these keys, here at once and at the peers a moment later
     /// (rule 25); [`Store::failures`] has the counters. Waits this long for a place in a full queue.
     ///
