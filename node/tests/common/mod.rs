@@ -1,6 +1,7 @@
 //! Nodes in this process, around replicas in a simulated network, for the tests and the fuzz targets.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use castor_config::Sources;
@@ -15,7 +16,7 @@ use castor_preflight::problem;
 use castor_proto::ids::{Member, NodeName};
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::pki::Authority;
-use castor_replication::driver::{self, NetEvent, Parts};
+use castor_replication::driver::{self, Handle, NetEvent, Parts, Present};
 use tokio::sync::mpsc;
 
 /// The token of operators.
@@ -85,7 +86,7 @@ pub(crate) fn start(
     documents: bool,
     adjust: impl FnOnce(&mut Parts),
 ) -> (Assembly, Member, mpsc::Sender<NetEvent>) {
-    let (clock, metrics) = (Clock::system(), Metrics::new(1).unwrap());
+    let metrics = Metrics::new(1).unwrap();
     let config = &checked.loaded.config;
     let planned = replica::plan(checked, config.cluster.listen, metrics.registry());
     let (network, mut parts) = planned.unwrap();
@@ -104,9 +105,22 @@ pub(crate) fn start(
     let assembled = driver::assemble(parts, transport, events, driver::Clock::new());
     let (handle, run) = assembled.unwrap();
     tokio::spawn(run);
+    let assembly = assemble(checked, handle, None, metrics, documents);
+    (assembly, network.me, inject)
+}
+
+/// Puts a node together around a running replica. `present` is absent in the simulated network.
+pub(crate) fn assemble(
+    checked: &Checked,
+    handle: Handle,
+    present: Option<Arc<Present>>,
+    metrics: Metrics,
+    documents: bool,
+) -> Assembly {
+    let (clock, config) = (Clock::system(), &checked.loaded.config);
     let base = Base {
         handle,
-        present: None,
+        present,
         stored: documents.then(|| documents::open(checked, &clock, &metrics).unwrap()),
         audit: open_audit(checked, &config.http.listen, &clock, &metrics).unwrap(),
         metrics,
@@ -119,5 +133,5 @@ pub(crate) fn start(
     if documents {
         assembly.start_tasks(checked);
     }
-    (assembly, network.me, inject)
+    assembly
 }

@@ -12,6 +12,7 @@ mod common;
 mod console;
 mod factors;
 mod flows;
+mod gate;
 mod oidc;
 mod protocol;
 mod routes;

@@ -29,7 +29,7 @@ async fn it_works_all_day_and_changes_nothing() {
     let (code, answer) = lend(node, Who::Socket, "user=CASUSER").await;
     assert!(code == 200 && answer["given"] == true, "{answer}");
     let pass = answer["pass"].as_str().unwrap();
-    let before = node.sso.tickets.date_now();
+    let before = node.tickets.date_now();
     for number in 0..3 {
         let mut jane = browser();
         let (asked, login) = with_password(&mut jane, node, ACCOUNT, CASUSER).await;
@@ -48,7 +48,7 @@ async fn it_works_all_day_and_changes_nothing() {
             "{refused:?}"
         );
     }
-    let tgts = node.sso.tickets.date_now();
+    let tgts = node.tickets.date_now();
     assert!(tgts - before < DAY_MS);
     // The phone works beside it.
     signed_in(node, CASUSER, Some(&mut phone)).await;
@@ -116,7 +116,7 @@ async fn it_ends_when_the_help_desk_says_so_and_needs_a_factor() {
         max_life: None,
         max_idle: None,
     };
-    let late = node.sso.tickets.start_session(late).await.unwrap();
+    let late = node.tickets.start_session(late).await.unwrap();
     let is_gone = || {
         let held = node.handle.find(&late.id);
         held.is_none_or(|held| held.destroyed.is_some())

@@ -66,7 +66,7 @@ async fn a_sign_in_ends_after_five_wrong_codes() {
     let cluster = cluster(&[]).await;
     let node = &cluster.nodes[0];
     let phone = give_app(node, "casuser", "Phone").await;
-    let steps = node.sso.tickets.date_now() / 1000 / STEP_SECONDS;
+    let steps = node.tickets.date_now() / 1000 / STEP_SECONDS;
     let late = phone.secret.code(steps - 7).to_string();
     let mut jane = browser();
     let (mut page, login) = with_password(&mut jane, node, "/cas/account", CASUSER).await;

@@ -35,7 +35,7 @@ pub(super) fn new_key(number: u8) -> Key {
 }
 
 /// What a page tells the browser to ask the key.
-pub(super) fn options(page: &Answer) -> String {
+pub(crate) fn options(page: &Answer) -> String {
     let options = between(&page.body, "data-options=\"", "\"");
     let options = options.unwrap_or_else(|| panic!("no options: {page:?}"));
     options.replace("&quot;", "\"")

@@ -8,7 +8,7 @@ mod duo;
 mod guessing;
 mod help_desk;
 mod import;
-mod keys;
+pub(crate) mod keys;
 mod mail;
 mod owners;
 pub(crate) mod passkeys;
@@ -83,7 +83,7 @@ fn record(node: &Node, person: &str) -> Record {
 }
 
 /// Sends a form of the login page.
-async fn answer_login(
+pub(crate) async fn answer_login(
     browser: &mut Browser,
     node: &Node,
     (login, page): (&str, &Answer),

@@ -61,7 +61,12 @@ pub(super) async fn cluster() -> (Cluster, Arc<Directory>) {
 }
 
 /// Registers a key with a PIN on the account page, as a passkey or as a second factor.
-async fn register(node: &Node, person: (&str, &str), number: u8, passkey: &str) -> (Key, Browser) {
+pub(crate) async fn register(
+    node: &Node,
+    person: (&str, &str),
+    number: u8,
+    passkey: &str,
+) -> (Key, Browser) {
     let (mut jane, page) = signed_in(node, person, None).await;
     let asked = send(&mut jane, node, (&page, "/key"), &[("passkey", passkey)]).await;
     let mut key = new_key(number);

@@ -44,11 +44,7 @@ pub(super) async fn give(node: &Node, serial: &str, person: &str) {
 /// The code that a token shows after so many seconds.
 fn shown(node: &Node, described: &Value, later: i64) -> String {
     let token: Token = serde_json::from_value(described.clone()).unwrap();
-    let now = node
-        .sso
-        .tickets
-        .date_now()
-        .saturating_add_signed(later * 1000);
+    let now = node.tickets.date_now().saturating_add_signed(later * 1000);
     token.shown_at(clock::timestamp(now)).to_string()
 }
 

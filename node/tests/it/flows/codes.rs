@@ -31,12 +31,12 @@ async fn cluster() -> Cluster {
 
 /// Uses the present code of a credential at a node.
 async fn enter(cluster: &Cluster, node: usize, what: &str, attempt: &str) -> UsedOnce {
-    let step = cluster.nodes[0].sso.tickets.date_now() / STEP_MS;
+    let step = cluster.nodes[0].tickets.date_now() / STEP_MS;
     enter_of(cluster, node, what, step, attempt).await
 }
 
 async fn enter_of(cluster: &Cluster, node: usize, what: &str, step: u64, by: &str) -> UsedOnce {
-    let tickets = &cluster.nodes[node].sso.tickets;
+    let tickets = &cluster.nodes[node].tickets;
     tickets
         .use_once(what.as_bytes(), step, by, &Deciders::Voters)
         .await
@@ -47,7 +47,7 @@ async fn a_thousand_races_for_a_code_have_one_winner_each() {
     let cluster = cluster().await;
     for race in 0..1_000 {
         let what = format!("code of {race}");
-        let step = cluster.nodes[0].sso.tickets.date_now() / STEP_MS;
+        let step = cluster.nodes[0].tickets.date_now() / STEP_MS;
         let enter = |node, by| enter_of(&cluster, node, &what, step, by);
         let rivals = ["a", "b", "c"];
         let (a, b, c) = tokio::join!(enter(0, "a"), enter(1, "b"), enter(2, "c"));

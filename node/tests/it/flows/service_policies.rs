@@ -142,7 +142,7 @@ async fn pseudonyms_and_renamed_attributes_are_told() {
 #[tokio::test]
 async fn a_session_lives_no_longer_than_its_first_application_wants() {
     let cluster = Cluster::one().await;
-    let tickets = &cluster.nodes[0].sso.tickets;
+    let tickets = &cluster.nodes[0].tickets;
     for (max_life, max_idle, life_ms, idle_ms) in [
         (Some(60), None, 60_000, 7_200_000),
         (None, Some(60), 28_800_000, 60_000),

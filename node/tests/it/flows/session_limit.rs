@@ -256,8 +256,8 @@ async fn what_two_sides_of_a_partition_began_is_ended_at_the_first_use_after_the
     cluster.until("both sides know both", both).await;
     let settled = || {
         let look = Look::BeforeUse;
-        !a.sso.tickets.too_many("casuser", look).is_empty()
-            && !b.sso.tickets.too_many("casuser", look).is_empty()
+        !a.tickets.too_many("casuser", look).is_empty()
+            && !b.tickets.too_many("casuser", look).is_empty()
     };
     cluster.until("neither session is brand new", settled).await;
     assert!(

@@ -345,7 +345,7 @@ impl Stage {
 
     /// Waits until times in tokens would be others.
     pub(super) async fn next_second(&self) {
-        let tickets = &self.cluster.nodes[0].sso.tickets;
+        let tickets = &self.cluster.nodes[0].tickets;
         let before = tickets.date_now() / 1000;
         let is_later = || tickets.date_now() / 1000 > before;
         self.cluster.until("the next second", is_later).await;

@@ -60,7 +60,7 @@ async fn a_wrong_secret_does_not_use_up_the_code() {
 
 /// Signs what a client says about itself.
 fn assertion(stage: &Stage, jti: &str, audience: &str) -> String {
-    let now = stage.cluster.nodes[0].sso.tickets.date_now() / 1000;
+    let now = stage.cluster.nodes[0].tickets.date_now() / 1000;
     let id = SIGNER.client_id;
     let claims = json!({
         "iss": id, "sub": id, "aud": audience, "jti": jti, "iat": now, "exp": now + 60,
@@ -72,7 +72,7 @@ fn assertion(stage: &Stage, jti: &str, audience: &str) -> String {
 
 /// Waits until the nodes can decide who uses a value. Before that they know too little about each other's clocks.
 async fn decide(stage: &Stage) {
-    let tickets = &stage.cluster.nodes[0].sso.tickets;
+    let tickets = &stage.cluster.nodes[0].tickets;
     let begin = tickets.date_now();
     let span = (begin, begin + 60_000);
     let deciding = async {

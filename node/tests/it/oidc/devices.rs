@@ -193,7 +193,7 @@ async fn only_some_applications_can_use_devices_and_not_for_long() {
     Arc::make_mut(quick.oidc.as_mut().unwrap()).lives.device = Some(1);
     services.replace(services.snapshot().with(quick.into()));
     let begun = granted(&stage.begin(0, SCREEN).await);
-    let tickets = &stage.cluster.nodes[0].sso.tickets;
+    let tickets = &stage.cluster.nodes[0].tickets;
     let end = tickets.now() + 1_000;
     let is_over = || tickets.now() >= end;
     stage.cluster.until("the code is too old", is_over).await;

@@ -48,7 +48,7 @@ async fn its_session_is_none_of_a_browser_and_operators_can_end_it() {
     let code = stage.code(NOTES, &OFFLINE).await;
     let tokens = granted(&stage.redeem(0, NOTES, &code, &[]).await);
     let node = &stage.cluster.nodes[0];
-    let tickets = &node.sso.tickets;
+    let tickets = &node.tickets;
     let sessions = node.handle.store().sessions_of("casuser");
     assert_eq!(sessions.len(), 2);
     let look = Look::AfterSignIn { replaces: None };

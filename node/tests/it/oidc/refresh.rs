@@ -24,7 +24,7 @@ impl Stage {
 
     /// Waits until no answer from before is repeated any more.
     async fn nothing_is_repeated(&self) {
-        let tickets = &self.cluster.nodes[0].sso.tickets;
+        let tickets = &self.cluster.nodes[0].tickets;
         let end = tickets.now() + REPEATED_MS + 50;
         let is_over = || tickets.now() > end;
         self.cluster.until("the end of the pause", is_over).await;

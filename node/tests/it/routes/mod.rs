@@ -8,7 +8,7 @@ mod passwords;
 mod proxy;
 mod public_paths;
 mod rest;
-mod saml_validate;
+pub(crate) mod saml_validate;
 mod throttle;
 mod validate;
 mod warn;

@@ -7,7 +7,7 @@ use crate::util::{Answer, Browser, Cluster};
 
 const SERVICE: &str = "https://portal.example.edu/home";
 
-fn envelope(ticket: &str) -> String {
+pub(crate) fn envelope(ticket: &str) -> String {
     format!(
         "<SOAP-ENV:Envelope xmlns:SOAP-ENV=\"http://schemas.xmlsoap.org/soap/envelope/\">\
          <SOAP-ENV:Header/><SOAP-ENV:Body><samlp:Request \

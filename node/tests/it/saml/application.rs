@@ -18,17 +18,17 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::util::{Answer, Browser, Cluster, Options};
 
-pub(super) const REDIRECT_SSO: &str = "/cas/idp/profile/SAML2/Redirect/SSO";
-pub(super) const POST_SSO: &str = "/cas/idp/profile/SAML2/POST/SSO";
-pub(super) const SIMPLE_SIGN_SSO: &str = "/cas/idp/profile/SAML2/POST-SimpleSign/SSO";
-pub(super) const ECP: &str = "/cas/idp/profile/SAML2/SOAP/ECP";
-pub(super) const REDIRECT_SLO: &str = "/cas/idp/profile/SAML2/Redirect/SLO";
-pub(super) const POST_SLO: &str = "/cas/idp/profile/SAML2/POST/SLO";
+pub(crate) const REDIRECT_SSO: &str = "/cas/idp/profile/SAML2/Redirect/SSO";
+pub(crate) const POST_SSO: &str = "/cas/idp/profile/SAML2/POST/SSO";
+pub(crate) const SIMPLE_SIGN_SSO: &str = "/cas/idp/profile/SAML2/POST-SimpleSign/SSO";
+pub(crate) const ECP: &str = "/cas/idp/profile/SAML2/SOAP/ECP";
+pub(crate) const REDIRECT_SLO: &str = "/cas/idp/profile/SAML2/Redirect/SLO";
+pub(crate) const POST_SLO: &str = "/cas/idp/profile/SAML2/POST/SLO";
 /// The entity id of the application, and where it takes responses.
-pub(super) const WIKI: &str = "https://wiki.example.edu/saml";
-pub(super) const CONSUMER: &str = "https://wiki.example.edu/saml/acs";
+pub(crate) const WIKI: &str = "https://wiki.example.edu/saml";
+pub(crate) const CONSUMER: &str = "https://wiki.example.edu/saml/acs";
 /// Where programs without a browser take them.
-pub(super) const CLIENT_CONSUMER: &str = "https://wiki.example.edu/saml/ecp";
+pub(crate) const CLIENT_CONSUMER: &str = "https://wiki.example.edu/saml/ecp";
 
 macro_rules! sample {
     ($name:literal) => {
@@ -37,17 +37,17 @@ macro_rules! sample {
 }
 
 /// The key of the application.
-pub(super) fn own_key() -> Credential {
+pub(crate) fn own_key() -> Credential {
     Credential::read(sample!("sp.key"), sample!("sp.crt")).unwrap()
 }
 
 /// A key that the metadata of the application does not have.
-pub(super) fn foreign_key() -> Credential {
+pub(crate) fn foreign_key() -> Credential {
     Credential::read(sample!("ec.key"), sample!("ec.crt")).unwrap()
 }
 
 /// The key that signs.
-pub(super) fn stored_key() -> StoredKey {
+pub(crate) fn stored_key() -> StoredKey {
     StoredKey {
         state: KeyState::Active,
         certificate: sample!("idp.crt").to_owned(),
@@ -56,7 +56,7 @@ pub(super) fn stored_key() -> StoredKey {
 }
 
 /// The key of [`own_key`] for the cluster.
-pub(super) fn sample_key() -> StoredKey {
+pub(crate) fn sample_key() -> StoredKey {
     StoredKey {
         state: KeyState::Published,
         certificate: sample!("sp.crt").to_owned(),
@@ -65,7 +65,7 @@ pub(super) fn sample_key() -> StoredKey {
 }
 
 /// The key of [`foreign_key`] for the cluster.
-pub(super) fn curve_key() -> StoredKey {
+pub(crate) fn curve_key() -> StoredKey {
     StoredKey {
         state: KeyState::Published,
         certificate: sample!("ec.crt").to_owned(),
@@ -74,30 +74,30 @@ pub(super) fn curve_key() -> StoredKey {
 }
 
 /// A node that knows applications.
-pub(super) struct Stage {
-    pub(super) cluster: Cluster,
+pub(crate) struct Stage {
+    pub(crate) cluster: Cluster,
     _folder: tempfile::TempDir,
 }
 
 impl Stage {
     /// The wiki signs its requests. `logout` has its `SingleLogoutService`.
-    pub(super) async fn start(logout: &str) -> Self {
+    pub(crate) async fn start(logout: &str) -> Self {
         Self::with(&metadata(WIKI, logout)).await
     }
 
     /// The wiki does not promise to sign its requests.
-    pub(super) async fn start_without_signatures() -> Self {
+    pub(crate) async fn start_without_signatures() -> Self {
         Self::with(&metadata(WIKI, "").replace(" AuthnRequestsSigned=\"true\"", "")).await
     }
 
     /// The node keeps documents, such as second factors. The definition of the wiki also has these members.
-    pub(super) async fn start_with_documents(members: &str) -> Self {
+    pub(crate) async fn start_with_documents(members: &str) -> Self {
         let fields = format!(", {members}");
         Self::begin((&metadata(WIKI, ""), &fields), vec![], true).await
     }
 
     /// Beside the wiki, shops have their metadata on loopback, signed by the key of this certificate.
-    pub(super) async fn fetching(place: &str, certificate: &str) -> Self {
+    pub(crate) async fn fetching(place: &str, certificate: &str) -> Self {
         let loopback = ("outbound.private_networks", "127.0.0.0/8");
         let stage = Self::begin((&metadata(WIKI, ""), ""), vec![loopback], true).await;
         let definition = serde_json::json!({
@@ -123,7 +123,7 @@ impl Stage {
     }
 
     /// `fields` are further members of the definition, each behind a comma, and `settings` those of the node.
-    pub(super) async fn of(
+    pub(crate) async fn of(
         metadata: &str,
         fields: &str,
         settings: Vec<(&'static str, &'static str)>,
@@ -131,7 +131,7 @@ impl Stage {
         Self::begin((metadata, fields), settings, false).await
     }
 
-    pub(super) async fn begin(
+    pub(crate) async fn begin(
         wiki: (&str, &str),
         settings: Vec<(&'static str, &'static str)>,
         documents: bool,
@@ -140,7 +140,7 @@ impl Stage {
     }
 
     /// Only a single node can keep documents.
-    pub(super) async fn of_nodes(
+    pub(crate) async fn of_nodes(
         nodes: usize,
         (metadata, fields): (&str, &str),
         settings: Vec<(&'static str, &'static str)>,
@@ -187,18 +187,18 @@ impl Stage {
     }
 
     /// Signs with these keys, and reads metadata again.
-    pub(super) fn refresh(&self, keys: &[StoredKey]) {
+    pub(crate) fn refresh(&self, keys: &[StoredKey]) {
         let keys: Vec<_> = keys.iter().map(|key| key.to_text().into()).collect();
         for node in &self.cluster.nodes {
             node.saml.refresh(&keys, &node.sso.services, now());
         }
     }
 
-    pub(super) async fn get(&self, browser: &mut Browser, path: &str) -> Answer {
+    pub(crate) async fn get(&self, browser: &mut Browser, path: &str) -> Answer {
         browser.get(&self.cluster.nodes[0].router, path).await
     }
 
-    pub(super) async fn post(
+    pub(crate) async fn post(
         &self,
         browser: &mut Browser,
         path: &str,
@@ -221,7 +221,7 @@ impl Stage {
     }
 
     /// Sends a request that must be refused: by a page of Castor that leads nowhere, with a record, and at once.
-    pub(super) async fn refuses(&self, name: &str, asked: SentBy) {
+    pub(crate) async fn refuses(&self, name: &str, asked: SentBy) {
         // A machine that is busy with other tests may make the node unready for a moment.
         let handle = &self.cluster.nodes[0].handle;
         let is_ready = || handle.readiness() == Readiness::Ready;
@@ -246,26 +246,26 @@ impl Stage {
 }
 
 /// How a message is sent.
-pub(super) enum SentBy {
+pub(crate) enum SentBy {
     Url(String),
     Form(&'static str, Vec<(String, String)>),
 }
 
-pub(super) fn now() -> Timestamp {
+pub(crate) fn now() -> Timestamp {
     clock::Clock::system().timestamp()
 }
 
-pub(super) fn in_seconds(seconds: i64) -> String {
+pub(crate) fn in_seconds(seconds: i64) -> String {
     let at = now() + SignedDuration::from_secs(seconds);
     at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-pub(super) fn url(path: &str) -> String {
+pub(crate) fn url(path: &str) -> String {
     format!("https://sso.example.edu{path}")
 }
 
 /// `logout` stands where a `SingleLogoutService` and a `NameIDFormat` belong.
-pub(super) fn metadata(entity_id: &str, logout: &str) -> String {
+pub(crate) fn metadata(entity_id: &str, logout: &str) -> String {
     format!(
         r#"<EntityDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata" entityID="{entity_id}">
         <SPSSODescriptor AuthnRequestsSigned="true" protocolSupportEnumeration="urn:oasis:names:tc:SAML:2.0:protocol">
@@ -281,16 +281,16 @@ pub(super) fn metadata(entity_id: &str, logout: &str) -> String {
 }
 
 /// The text of a good request for `path`, in the form in which it can be signed.
-pub(super) fn request(path: &str) -> Draft {
+pub(crate) fn request(path: &str) -> Draft {
     request_with(&[("Destination", &url(path))])
 }
 
 /// A request with these attributes in place of the usual ones; an empty value removes one.
-pub(super) fn request_with(changes: &[(&str, &str)]) -> Draft {
+pub(crate) fn request_with(changes: &[(&str, &str)]) -> Draft {
     request_from(WIKI, changes)
 }
 
-pub(super) fn request_from(issuer: &str, changes: &[(&str, &str)]) -> Draft {
+pub(crate) fn request_from(issuer: &str, changes: &[(&str, &str)]) -> Draft {
     let instant = in_seconds(0);
     let usual = [
         ("ID", "_r1"),
@@ -312,7 +312,7 @@ pub(super) fn request_from(issuer: &str, changes: &[(&str, &str)]) -> Draft {
 }
 
 /// A redirect to `path` with a message and its signature.
-pub(super) fn redirected(
+pub(crate) fn redirected(
     path: &str,
     text: &str,
     relay_state: Option<&str>,
@@ -322,23 +322,23 @@ pub(super) fn redirected(
 }
 
 /// A message with its signature inside.
-pub(super) fn signed(draft: Draft, key: &Credential) -> String {
+pub(crate) fn signed(draft: Draft, key: &Credential) -> String {
     sign(draft, key).unwrap().into_text()
 }
 
 /// A form with a message.
-pub(super) fn posted(path: &'static str, text: &str) -> SentBy {
+pub(crate) fn posted(path: &'static str, text: &str) -> SentBy {
     let fields = binding::post::fields(Kind::Request, text, None);
     SentBy::Form(path, fields)
 }
 
 /// The response in a page that sends its form by itself.
-pub(super) fn sent(answer: &Answer) -> Element {
+pub(crate) fn sent(answer: &Answer) -> Element {
     carried(answer, Kind::Response)
 }
 
 /// The message in a page that sends its form by itself.
-pub(super) fn carried(answer: &Answer, kind: Kind) -> Element {
+pub(crate) fn carried(answer: &Answer, kind: Kind) -> Element {
     assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
     let (_, rest) = answer
         .body
@@ -351,7 +351,7 @@ pub(super) fn carried(answer: &Answer, kind: Kind) -> Element {
 }
 
 /// A request to sign out.
-pub(super) fn logout(name_id: NameId, index: &str, at: Timestamp) -> LogoutRequest {
+pub(crate) fn logout(name_id: NameId, index: &str, at: Timestamp) -> LogoutRequest {
     LogoutRequest {
         header: Header {
             id: "_out".to_owned(),

@@ -1,6 +1,6 @@
 //! The SAML identity provider: what it does with the messages of an application, and with those of strangers.
 
-mod application;
+pub(crate) mod application;
 mod client;
 mod contexts;
 mod definitions;

@@ -109,7 +109,7 @@ fn subject() -> NameId {
 }
 
 /// The response of a university to the request in `away`, with a signed and encrypted assertion.
-fn response(domain: &str, away: Option<&Answer>, eppn: &str) -> String {
+pub(crate) fn response(domain: &str, away: Option<&Answer>, eppn: &str) -> String {
     let request = away.map(|away| AuthnRequest::read(&sent(away)).unwrap().header.id);
     let attribute = |name: &str, values: &[&str]| Attribute {
         name: name.to_owned(),
@@ -155,7 +155,12 @@ fn response(domain: &str, away: Option<&Answer>, eppn: &str) -> String {
 }
 
 /// Posts a response as a browser does that comes from another site: first without cookies, and without `RelayState`.
-async fn post(stage: &Stage, node: usize, browser: &mut Browser, response: &str) -> Answer {
+pub(crate) async fn post(
+    stage: &Stage,
+    node: usize,
+    browser: &mut Browser,
+    response: &str,
+) -> Answer {
     let fields = [("SAMLResponse", response)];
     let page = Browser::new()
         .post(stage.node(node), CONSUMER, &fields)

@@ -14,15 +14,15 @@ use serde_json::{Value, json};
 use crate::util::scene::between;
 use crate::util::{Answer, Browser, Cluster, Options};
 
-pub(super) const BASE: &str = "https://sso.example.edu/cas";
+pub(crate) const BASE: &str = "https://sso.example.edu/cas";
 /// Gets all attributes, and its login page.
-pub(super) const APP: &str = "https://app.example.edu/";
-pub(super) const LOGIN: &str = "/cas/login?service=https%3A%2F%2Fapp.example.edu%2F";
-pub(super) const SECRET: &str = "0123456789abcdef0123456789abcdef";
+pub(crate) const APP: &str = "https://app.example.edu/";
+pub(crate) const LOGIN: &str = "/cas/login?service=https%3A%2F%2Fapp.example.edu%2F";
+pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
 /// The rules of a provider whose people have accounts, and of one whose people have none.
-pub(super) const ACCOUNTS: &str =
+pub(crate) const ACCOUNTS: &str =
     r#"user = "upn", user_pattern = '([a-z0-9]+)@example\.edu', account = "required""#;
-pub(super) const STRANGERS: &str = r#"user = "sub", prefix = "{name}:", account = "none""#;
+pub(crate) const STRANGERS: &str = r#"user = "sub", prefix = "{name}:", account = "none""#;
 
 const DEFINITION: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 40, "name": "App",
     "serviceId": "^https://app\\.example\\.edu/.*",
@@ -35,22 +35,22 @@ struct Script {
     asked: Vec<(Uri, String)>,
 }
 
-pub(super) struct Stage {
-    pub(super) cluster: Cluster,
+pub(crate) struct Stage {
+    pub(crate) cluster: Cluster,
     /// The address of the server.
-    pub(super) url: String,
+    pub(crate) url: String,
     script: Arc<Mutex<Script>>,
     _folder: tempfile::TempDir,
 }
 
 /// The table of a provider of OpenID Connect.
-pub(super) fn oidc(name: &str, rules: &str) -> String {
+pub(crate) fn oidc(name: &str, rules: &str) -> String {
     let own = r#"oidc = { issuer = "{url}/{name}", client_id = "castor", client_secret_file = "{folder}/secret" }"#;
     format!(r#"name = "{name}", {own}, {rules}"#).replace("{name}", name)
 }
 
 /// A definition for `https://NAME.example.edu/` with further members.
-pub(super) fn definition(id: u32, name: &str, members: Value) -> &'static str {
+pub(crate) fn definition(id: u32, name: &str, members: Value) -> &'static str {
     let mut all = json!({
         "@class": "org.apereo.cas.services.CasRegisteredService", "id": id, "name": name,
         "serviceId": format!("^https://{name}\\.example\\.edu/.*"),
@@ -61,18 +61,18 @@ pub(super) fn definition(id: u32, name: &str, members: Value) -> &'static str {
     all.to_string().leak()
 }
 
-pub(super) fn login_for(name: &str) -> String {
+pub(crate) fn login_for(name: &str) -> String {
     LOGIN.replace("app.", &format!("{name}."))
 }
 
 /// A parameter of the address to which an answer leads.
-pub(super) fn parameter(answer: &Answer, name: &str) -> Option<String> {
+pub(crate) fn parameter(answer: &Answer, name: &str) -> Option<String> {
     let (_, query) = answer.header("location").split_once('?')?;
     form::only(query.as_bytes(), name)
 }
 
 /// The address of the link with this text.
-pub(super) fn link(page: &Answer, text: &str) -> String {
+pub(crate) fn link(page: &Answer, text: &str) -> String {
     let (before, _) = page
         .body
         .split_once(text)
@@ -84,20 +84,20 @@ pub(super) fn link(page: &Answer, text: &str) -> String {
 
 /// Asserts that nobody is signed in, and that the page says this.
 #[track_caller]
-pub(super) fn assert_refused(answer: &Answer, says: &str) {
+pub(crate) fn assert_refused(answer: &Answer, says: &str) {
     assert!(
         answer.tgc().is_none() && answer.body.contains(says),
         "{says}: {answer:?}"
     );
 }
 
-pub(super) fn keys() -> Vec<PrivateJwk> {
+pub(crate) fn keys() -> Vec<PrivateJwk> {
     jwk::read_keystore(include_str!("../../../oidc/testdata/keystore.jwks")).unwrap()
 }
 
 impl Stage {
     /// `tables` are those of `authn.upstream`, in which `{url}` is the server and `{folder}` has the files.
-    pub(super) async fn start(size: usize, tables: &[String], mut options: Options) -> Self {
+    pub(crate) async fn start(size: usize, tables: &[String], mut options: Options) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let key = concat!(
             include_str!("../../../saml/testdata/sp.key"),
@@ -137,15 +137,15 @@ impl Stage {
     }
 
     /// One node.
-    pub(super) async fn with(tables: &[String]) -> Self {
+    pub(crate) async fn with(tables: &[String]) -> Self {
         Self::start(1, tables, Options::default()).await
     }
 
-    pub(super) fn node(&self, index: usize) -> &Router {
+    pub(crate) fn node(&self, index: usize) -> &Router {
         &self.cluster.nodes[index % self.cluster.nodes.len()].router
     }
 
-    pub(super) fn will_answer(&self, path: &str, status: u16, body: impl ToString) {
+    pub(crate) fn will_answer(&self, path: &str, status: u16, body: impl ToString) {
         let answer = (status, body.to_string());
         self.script
             .lock()
@@ -155,7 +155,7 @@ impl Stage {
     }
 
     /// The query and the body of each request to a path.
-    pub(super) fn asked(&self, path: &str) -> Vec<String> {
+    pub(crate) fn asked(&self, path: &str) -> Vec<String> {
         let script = self.script.lock().unwrap();
         let asked = script.asked.iter().filter(|(uri, _)| uri.path() == path);
         asked
@@ -164,14 +164,14 @@ impl Stage {
     }
 
     /// Follows the link to a provider on this login page.
-    pub(super) async fn leave(&self, browser: &mut Browser, name: &str, login: &str) -> Answer {
+    pub(crate) async fn leave(&self, browser: &mut Browser, name: &str, login: &str) -> Answer {
         let rest = login.split_once('?').map_or("", |(_, query)| query);
         let path = format!("/cas/clientredirect?client_name={name}&{rest}");
         browser.get(self.node(0), &path).await
     }
 
     /// A token of the provider `name` with these claims besides the usual ones; `null` removes one.
-    pub(super) fn token(&self, name: &str, kind: Kind, claims: &Value) -> String {
+    pub(crate) fn token(&self, name: &str, kind: Kind, claims: &Value) -> String {
         let now = Clock::system().wall_ms() / 1000;
         let mut all = json!({
             "iss": format!("{}/{name}", self.url), "aud": "castor", "iat": now, "exp": now + 60, "sub": "4711",
@@ -184,7 +184,7 @@ impl Stage {
     }
 
     /// Lets a provider sign in whom it was sent in `away`. Returns the address at which they come back.
-    pub(super) fn confirm(&self, name: &str, away: &Answer, claims: &Value) -> String {
+    pub(crate) fn confirm(&self, name: &str, away: &Answer, claims: &Value) -> String {
         let mut claims = claims.clone();
         claims["nonce"] = parameter(away, "nonce")
             .unwrap_or_else(|| panic!("{away:?}"))
@@ -199,7 +199,7 @@ impl Stage {
     }
 
     /// The whole way, with the return to another node if there is one.
-    pub(super) async fn sign_in(
+    pub(crate) async fn sign_in(
         &self,
         browser: &mut Browser,
         (name, login): (&str, &str),
@@ -212,7 +212,7 @@ impl Stage {
     }
 
     /// What the application learns by the ticket in this answer.
-    pub(super) async fn validated(&self, answer: &Answer) -> String {
+    pub(crate) async fn validated(&self, answer: &Answer) -> String {
         let ticket = answer
             .ticket()
             .unwrap_or_else(|| panic!("no ticket: {answer:?}"));
@@ -221,20 +221,20 @@ impl Stage {
         Browser::new().get(self.node(1), &path).await.body
     }
 
-    pub(super) async fn user(&self, answer: &Answer) -> String {
+    pub(crate) async fn user(&self, answer: &Answer) -> String {
         let learnt = self.validated(answer).await;
         between(&learnt, "<cas:user>", "<")
             .unwrap_or(&learnt)
             .to_owned()
     }
 
-    pub(super) async fn is_signed_in(&self, browser: &mut Browser, node: usize) -> bool {
+    pub(crate) async fn is_signed_in(&self, browser: &mut Browser, node: usize) -> bool {
         let path = format!("{LOGIN}&gateway=true");
         browser.get(self.node(node), &path).await.ticket().is_some()
     }
 
     /// The text of the newest refusal at any node.
-    pub(super) fn why(&self) -> String {
+    pub(crate) fn why(&self) -> String {
         let events = (0..self.cluster.nodes.len()).flat_map(|node| self.cluster.audit(node));
         let mut failed = events.filter(|event| event["action"] == "AUTHENTICATION_FAILED");
         failed.next_back().unwrap()["what"]
@@ -259,7 +259,7 @@ async fn serve(script: Arc<Mutex<Script>>) -> String {
     url
 }
 
-pub(super) fn discovery(url: &str, name: &str) -> Value {
+pub(crate) fn discovery(url: &str, name: &str) -> Value {
     let at = |path: &str| format!("{url}/{name}{path}");
     json!({
         "issuer": at(""), "authorization_endpoint": at("/authorize"), "token_endpoint": at("/token"),

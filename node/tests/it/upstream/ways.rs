@@ -119,7 +119,7 @@ async fn a_session_counts_only_where_its_way_is_allowed() {
     assert_refused(&posted, "Continue with Other");
 
     // The definition has changed since the ticket was issued, or a program has asked for it.
-    let sso = &stage.cluster.nodes[0].sso;
+    let tickets = &stage.cluster.nodes[0].tickets;
     let id = stage.cluster.nodes[0].handle.store().sessions_of("casuser")[0];
     let id = stage.cluster.nodes[0]
         .handle
@@ -128,7 +128,7 @@ async fn a_session_counts_only_where_its_way_is_allowed() {
         .unwrap()
         .body
         .id;
-    let castor_cluster::tickets::Found::Live(session) = sso.tickets.session(&id).await else {
+    let castor_cluster::tickets::Found::Live(session) = tickets.session(&id).await else {
         panic!("no session");
     };
     let service = castor_proto::ticket::St {
@@ -136,8 +136,7 @@ async fn a_session_counts_only_where_its_way_is_allowed() {
         registered_service: 41,
         from_new_login: false,
     };
-    let ticket = sso
-        .tickets
+    let ticket = tickets
         .service_ticket(&session, service, None)
         .await
         .unwrap();

@@ -62,6 +62,11 @@ impl Callback {
         }
     }
 
+    /// The certificate of its CA.
+    pub(crate) fn ca(&self) -> String {
+        std::fs::read_to_string(self.authority.path()).unwrap()
+    }
+
     /// Makes every node trust its certificate.
     pub(crate) fn is_trusted_by(&self, cluster: &Cluster) {
         for node in &cluster.nodes {

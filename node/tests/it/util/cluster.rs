@@ -9,13 +9,17 @@ use castor_authn::Authenticator;
 use castor_authn::attributes::Source;
 use castor_authn::password::{self, Cost};
 use castor_cluster::documents::{Change, Documents, SETTING, Seen};
+use castor_cluster::tickets::Tickets;
 use castor_config::clock::Rng;
 use castor_config::{Settings, Shared};
 use castor_documents::Id;
 use castor_node::app::assembly::Assembly;
+use castor_node::app::replica;
+use castor_ops::metrics::Metrics;
+use castor_preflight::Checked;
 use castor_proto::ids::{Member, NodeName};
 use castor_replication::driver::memory::MemoryNet;
-use castor_replication::driver::{Handle, NetEvent, Readiness};
+use castor_replication::driver::{self, Handle, NetEvent, Parts, Readiness};
 use castor_replication::engine::{GossipMember, Quorum, Tuning};
 use castor_sso::oidc::Oidc;
 use castor_sso::saml::Saml;
@@ -47,8 +51,10 @@ pub(crate) struct Options {
     pub(crate) cost: Option<Cost>,
     /// Changes to the settings of the engine.
     pub(crate) tune: Option<fn(&mut castor_replication::engine::Config)>,
-    /// Whether the nodes keep documents. Only a node that is alone can change them here.
+    /// Whether the nodes keep documents. In the simulated network they do not exchange them.
     pub(crate) documents: bool,
+    /// Whether the nodes keep documents and talk over QUIC on loopback.
+    pub(crate) quic: bool,
     /// Whether operators have no token.
     pub(crate) is_closed: bool,
     /// Number of seeds that never answer, so that the nodes stay in their bootstrap for a while.
@@ -61,6 +67,7 @@ pub(crate) struct Node {
     pub(crate) operators: Operators,
     pub(crate) handle: Handle,
     pub(crate) sso: Arc<Sso>,
+    pub(crate) tickets: Tickets,
     pub(crate) saml: Saml,
     pub(crate) oidc: Oidc,
     pub(crate) metrics: prometheus::Registry,
@@ -126,6 +133,7 @@ impl Node {
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) net: MemoryNet,
+    _replicas: Vec<driver::Cluster>,
     _dir: tempfile::TempDir,
 }
 
@@ -181,6 +189,9 @@ impl Cluster {
 
     /// Starts a cluster. Returns when all nodes are ready and know each other.
     pub(crate) async fn start(size: usize, options: Options) -> Self {
+        if options.quic {
+            return Self::start_over_quic(size, &options).await;
+        }
         let cluster = Self::begin(size, options);
         cluster.gossip().await;
         cluster
@@ -195,8 +206,62 @@ impl Cluster {
         cluster
     }
 
+    async fn start_over_quic(size: usize, options: &Options) -> Self {
+        let dir = Self::write_users_and_services(options);
+        let files = Files::write(dir.path());
+        let (mut nodes, mut replicas) = (Vec::new(), Vec::<driver::Cluster>::new());
+        for index in 1..=size {
+            let checked = check(index, &files, options);
+            let (metrics, any_port) = (Metrics::new(1).unwrap(), ([127, 0, 0, 1], 0).into());
+            let (mut net, mut parts) =
+                replica::plan(&checked, any_port, metrics.registry()).unwrap();
+            net.listen = any_port;
+            net.seeds = replicas
+                .iter()
+                .map(|one| one.advertise().to_string())
+                .collect();
+            tune(&mut parts, options);
+            parts.silent_seeds = net.seeds.len();
+            let (member, identity) = (net.me.clone(), Arc::clone(&checked.identity));
+            let replica = driver::Cluster::run(net, identity, parts).await.unwrap();
+            let (handle, present) = (replica.handle().clone(), Arc::clone(replica.present()));
+            let assembly = common::assemble(&checked, handle, Some(present), metrics, true);
+            let node = node_of(assembly, checked, member, mpsc::channel(1).0, options);
+            until("the node is ready", || {
+                node.handle.readiness() == Readiness::Ready
+            })
+            .await;
+            node.documents.as_ref().unwrap().caught_up().await;
+            nodes.push(node);
+            replicas.push(replica);
+        }
+        let knows_all = |node: &Node| {
+            node.handle.notes().len() == size && node.tickets.is_read_by_all("passkeys")
+        };
+        until("all know each other", || nodes.iter().all(knows_all)).await;
+        Self {
+            nodes,
+            net: MemoryNet::default(),
+            _replicas: replicas,
+            _dir: dir,
+        }
+    }
+
     /// Starts nodes without waiting for them.
     pub(crate) fn begin(size: usize, options: Options) -> Self {
+        let dir = Self::write_users_and_services(&options);
+        let (files, net) = (Files::write(dir.path()), MemoryNet::default());
+        let nodes = (1..=size).map(|index| start_node(index, &files, &net, &options));
+        let nodes = nodes.collect();
+        Self {
+            nodes,
+            net,
+            _replicas: Vec::new(),
+            _dir: dir,
+        }
+    }
+
+    fn write_users_and_services(options: &Options) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let services = dir.path().join("services");
         std::fs::create_dir(&services).unwrap();
@@ -222,14 +287,7 @@ impl Cluster {
             hash("Gone"),
         );
         std::fs::write(dir.path().join("users.toml"), users).unwrap();
-        let (files, net) = (Files::write(dir.path()), MemoryNet::default());
-        let nodes = (1..=size).map(|index| start_node(index, &files, &net, &options));
-        let nodes = nodes.collect();
-        Self {
-            nodes,
-            net,
-            _dir: dir,
-        }
+        dir
     }
 
     /// Tells every node that the others are alive, and what they report about themselves.
@@ -257,11 +315,15 @@ impl Cluster {
 
     /// The audit actions of a node, in order.
     pub(crate) fn audit(&self, node: usize) -> Vec<serde_json::Value> {
-        self.nodes[node].sso.audit.flush(Duration::from_secs(10));
-        let text = std::fs::read_to_string(&self.nodes[node].audit_file).unwrap();
-        text.lines()
+        self.audit_text(node)
+            .lines()
             .map(|line| serde_json::from_str(line).unwrap())
             .collect()
+    }
+
+    pub(crate) fn audit_text(&self, node: usize) -> String {
+        self.nodes[node].sso.audit.flush(Duration::from_secs(10));
+        std::fs::read_to_string(&self.nodes[node].audit_file).unwrap()
     }
 
     /// The names of the audit actions of a node, in order.
@@ -282,7 +344,7 @@ pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
     panic!("waited in vain: {what}");
 }
 
-fn start_node(index: usize, files: &Files, net: &MemoryNet, options: &Options) -> Node {
+fn check(index: usize, files: &Files, options: &Options) -> Checked {
     let set = options.set.iter();
     let set = set.map(|(key, value)| format!("{key}={value}")).collect();
     let token = match options.is_closed {
@@ -293,19 +355,39 @@ fn start_node(index: usize, files: &Files, net: &MemoryNet, options: &Options) -
     let sources = options.sources.iter();
     let sources = sources.map(|source| Arc::new(Source::open(source).unwrap()));
     checked.sources = sources.collect();
-    let (silent_seeds, change) = (options.silent_seeds, options.tune);
-    let started = common::start(&checked, net, options.documents, |parts| {
-        parts.silent_seeds = silent_seeds;
-        let tune = std::mem::replace(&mut parts.tune, Box::new(|_| {}));
-        parts.tune = Box::new(move |engine| {
-            tune(engine);
-            engine.first_start = true;
-            if let Some(change) = change {
-                change(engine);
-            }
-        });
+    checked
+}
+
+fn tune(parts: &mut Parts, options: &Options) {
+    parts.silent_seeds = options.silent_seeds;
+    let (usual, change) = (
+        std::mem::replace(&mut parts.tune, Box::new(|_| {})),
+        options.tune,
+    );
+    parts.tune = Box::new(move |engine| {
+        usual(engine);
+        engine.first_start = true;
+        if let Some(change) = change {
+            change(engine);
+        }
     });
-    let (assembly, member, inject) = started;
+}
+
+fn start_node(index: usize, files: &Files, net: &MemoryNet, options: &Options) -> Node {
+    let checked = check(index, files, options);
+    let (assembly, member, inject) = common::start(&checked, net, options.documents, |parts| {
+        tune(parts, options)
+    });
+    node_of(assembly, checked, member, inject, options)
+}
+
+fn node_of(
+    assembly: Assembly,
+    checked: Checked,
+    member: Member,
+    inject: mpsc::Sender<NetEvent>,
+    options: &Options,
+) -> Node {
     let Assembly {
         shared, routers, ..
     } = assembly;
@@ -322,6 +404,7 @@ fn start_node(index: usize, files: &Files, net: &MemoryNet, options: &Options) -
         },
         handle: shared.handle,
         sso: routers.sso,
+        tickets: shared.tickets,
         saml: shared.saml,
         oidc: shared.oidc,
         metrics: shared.metrics.registry().clone(),

@@ -100,6 +100,11 @@ impl Duo {
         ]
     }
 
+    /// The certificate of its CA.
+    pub(crate) fn ca(&self) -> String {
+        std::fs::read_to_string(self.folder.path().join("ca.pem")).unwrap()
+    }
+
     pub(crate) fn is_trusted_by(&self, cluster: &Cluster) {
         let file = self.folder.path().join("ca.pem");
         for node in &cluster.nodes {

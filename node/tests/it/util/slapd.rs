@@ -4,6 +4,7 @@
 
 use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
@@ -31,7 +32,26 @@ fn free_place() -> SocketAddr {
 pub(crate) struct Slapd {
     child: Child,
     url: String,
+    at: SocketAddr,
     folder: tempfile::TempDir,
+}
+
+async fn spawn(folder: &Path, at: SocketAddr) -> Child {
+    // A test that is killed drops nothing. The kernel then ends the program.
+    let child = Command::new("setpriv")
+        .args(["--pdeathsig", "KILL", "--", "/usr/sbin/slapd", "-f"])
+        .arg(folder.join("slapd.conf"))
+        .args(["-h", &format!("ldap://{at}"), "-d", "0"])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("setpriv is installed");
+    until("slapd answers; .ci/install-tools test installs it", || {
+        TcpStream::connect(at).is_ok()
+    })
+    .await;
+    child
 }
 
 impl Slapd {
@@ -43,7 +63,7 @@ impl Slapd {
         let schemas = schemas.map(|name| format!("include /etc/ldap/schema/{name}.schema\n"));
         let config = format!(
             "{}modulepath /usr/lib/ldap\nmoduleload back_mdb\npidfile \"{place}/pid\"\n\
-             database mdb\nsuffix \"{SUFFIX}\"\ndirectory \"{place}/data\"\n\
+             database mdb\nsuffix \"{SUFFIX}\"\ndirectory \"{place}/data\"\ndbnosync\n\
              rootdn \"{ADMIN}\"\nrootpw {SECRET}\n",
             schemas.concat()
         );
@@ -51,32 +71,43 @@ impl Slapd {
         std::fs::write(folder.path().join("password"), SECRET).unwrap();
         let at = free_place();
         let url = format!("ldap://{at}");
-        // A test that is killed drops nothing. The kernel then ends the program.
-        let child = Command::new("setpriv")
-            .args(["--pdeathsig", "KILL", "--", "/usr/sbin/slapd", "-f"])
-            .arg(folder.path().join("slapd.conf"))
-            .args(["-h", &url, "-d", "0"])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("setpriv is installed");
-        let slapd = Self { child, url, folder };
-        until("slapd answers; .ci/install-tools test installs it", || {
-            TcpStream::connect(at).is_ok()
-        })
-        .await;
+        let child = spawn(folder.path(), at).await;
+        let slapd = Self {
+            child,
+            url,
+            at,
+            folder,
+        };
         let top =
             format!("dn: {SUFFIX}\nobjectClass: dcObject\nobjectClass: organization\no: Example\n");
         slapd.run("ldapadd", &[], &top);
         slapd
     }
 
+    pub(crate) fn stop(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+    }
+
+    /// Starts it again with the same entries.
+    pub(crate) async fn restart(&mut self) {
+        self.child = spawn(self.folder.path(), self.at).await;
+    }
+
     /// Adds somebody.
     pub(crate) fn add(&self, uid: &str) {
+        self.add_with(uid, "");
+    }
+
+    pub(crate) fn remove(&self, uid: &str) {
+        self.run("ldapdelete", &[&format!("uid={uid},{SUFFIX}")], "");
+    }
+
+    /// Adds a user with further lines of LDIF. `businessCategory` stands for `memberOf`.
+    pub(crate) fn add_with(&self, uid: &str, ldif: &str) {
         let entry = format!(
             "dn: uid={uid},{SUFFIX}\nobjectClass: inetOrgPerson\nuid: {uid}\ncn: {uid}\nsn: {uid}\n\
-             userPassword: {PASSWORD}\n"
+             userPassword: {PASSWORD}\n{ldif}"
         );
         self.run("ldapadd", &[], &entry);
     }
@@ -109,6 +140,10 @@ impl Slapd {
         let mut set = |key: &str, value: toml::Value| settings.insert(key.to_owned(), value);
         set("urls", toml::Value::Array(vec![self.url.clone().into()]));
         set("base", SUFFIX.into());
+        set(
+            "attributes",
+            vec!["mail", "businessCategory:memberOf"].into(),
+        );
         set("bind_dn", ADMIN.into());
         set("bind_password_file", password.into());
         Arc::new(LdapAuthenticator::open(&settings.try_into().unwrap()).unwrap())
@@ -117,7 +152,6 @@ impl Slapd {
 
 impl Drop for Slapd {
     fn drop(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.stop();
     }
 }

@@ -1,0 +1,10 @@
+//! The gate: every rule, for every login method and every output, on three nodes with a real LDAP server.
+//!
+//! `table` says which cells apply, `matrix` tests them, and `cases` has what does not depend on the login method.
+
+mod cases;
+mod logins;
+mod matrix;
+mod outputs;
+mod table;
+mod world;
