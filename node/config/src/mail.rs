@@ -9,6 +9,7 @@ use lettre::message::Mailbox;
 use super::schema::{Reader, section};
 use super::types::{HostPort, Listen, Period};
 use super::value::{Mismatch, Value, from_string};
+use castor_url::Url;
 
 section! {
     /// Mail that [tells people](../operating/factors.md#what-people-are-told) what happens to their second factors.
@@ -93,7 +94,8 @@ impl Value for MailServer {
 
     fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
         from_string(value, |text| {
-            let (scheme, rest) = text.split_once("://").ok_or_else(Mismatch::default)?;
+            let url = Url::parse(text).ok_or_else(Mismatch::default)?;
+            let rest = url.without_scheme();
             let place = &*in_ascii(rest.strip_suffix('/').unwrap_or(rest));
             if place.contains('@') {
                 let says =
@@ -103,7 +105,7 @@ impl Value for MailServer {
             let read = |text: String| HostPort::from_toml(&toml::Value::String(text), base);
             let with =
                 |port: u16| read(place.to_owned()).or_else(|_| read(format!("{place}:{port}")));
-            let security = match scheme {
+            let security = match url.scheme() {
                 "smtps" => MailSecurity::Tls,
                 "smtp" if is_here(&with(25)?) => MailSecurity::Plain,
                 "smtp" => MailSecurity::StartTls,

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use castor_proto::ids::NodeName;
+use castor_url::Url;
 
 use super::value::{ListItem, Mismatch, Value, from_string};
 
@@ -537,18 +538,17 @@ pub struct PublicUrl(pub String);
 impl PublicUrl {
     /// The host, without the port.
     pub fn host(&self) -> &str {
-        let rest = self.0.split_once("://").map_or("", |(_, rest)| rest);
-        let host = rest.split('/').next().unwrap_or_default();
-        match host.rsplit_once(':') {
-            Some((host, port)) if !port.contains(']') => host,
-            _ => host,
-        }
+        self.url().map_or("", |url| url.host())
     }
 
     /// The path, without a trailing slash.
     pub fn path(&self) -> &str {
-        let rest = self.0.split_once("://").map_or("", |(_, rest)| rest);
-        rest.find('/').map_or("", |at| &rest[at..])
+        self.url().map_or("", |url| url.path())
+    }
+
+    /// Its parts. Every value that was read from a configuration has them.
+    pub fn url(&self) -> Option<Url<'_>> {
+        Url::parse(&self.0)
     }
 }
 

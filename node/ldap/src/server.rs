@@ -1,5 +1,6 @@
 //! The address of a directory server, and the encryption of the connection.
 
+use castor_url::Url;
 use std::fmt;
 
 /// How a connection is protected.
@@ -41,33 +42,35 @@ impl Server {
     /// What is wrong, and how to correct it.
     pub fn parse(url: &str, start_tls: bool) -> Result<Self, String> {
         let wrong = |says: &str| Err(format!("{url:?}: {says}, such as ldaps://ldap.example.edu"));
-        let Some((scheme, rest)) = url.trim().split_once("://") else {
+        let Some(parts) = Url::parse(url.trim()) else {
             return wrong("is no address of a directory: give ldaps://HOST");
         };
-        let (security, usual) = match (scheme.to_ascii_lowercase().as_str(), start_tls) {
+        let (security, usual) = match (parts.scheme().to_ascii_lowercase().as_str(), start_tls) {
             ("ldaps", false) => (Security::Tls, 636),
             ("ldaps", true) => return wrong("is encrypted already: leave start_tls out"),
             ("ldap", true) => (Security::StartTls, 389),
             ("ldap", false) => (Security::Plain, 389),
             _ => return wrong("begins with neither ldaps:// nor ldap://"),
         };
-        let place = rest.trim_end_matches('/');
-        if place.contains(['/', '?', '@', ' ']) {
+        if parts
+            .without_scheme()
+            .trim_end_matches('/')
+            .contains(['/', '\\', '?', '#', '@', ' '])
+        {
             return wrong(
                 "has more than a host and a port: base and filter have keys of their own",
             );
         }
-        let (host, port) = match place.strip_prefix('[') {
-            Some(rest) => match rest.split_once(']') {
-                Some((host, port)) => (host, port.strip_prefix(':')),
-                None => return wrong("has a `[` without `]`"),
-            },
-            None => match place.rsplit_once(':') {
-                Some((host, port)) => (host, Some(port)),
-                None => (place, None),
-            },
+        let host = match parts
+            .host()
+            .strip_prefix('[')
+            .map(|rest| rest.strip_suffix(']'))
+        {
+            Some(Some(address)) => address,
+            Some(None) => return wrong("has a `[` without `]`"),
+            None => parts.host(),
         };
-        let port = port.map_or(Some(usual), |port| {
+        let port = parts.port().map_or(Some(usual), |port| {
             port.parse().ok().filter(|port| *port > 0)
         });
         let (Some(port), false) = (port, host.is_empty()) else {

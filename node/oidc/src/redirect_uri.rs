@@ -3,6 +3,7 @@
 //! [`check`] comes first. It refuses what browsers, servers and patterns understand in different ways, so that a pattern
 //! sees only plain addresses.
 
+use castor_url::Url;
 use percent_encoding::percent_decode_str;
 
 /// Longest address, in bytes.
@@ -58,12 +59,8 @@ pub fn check(uri: &str) -> Result<(), Error> {
         return Err(Error::Scheme);
     }
     let path = if is_web {
-        let rest = rest.strip_prefix("//").ok_or(Error::Host)?;
-        let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        if !is_host(host) {
-            return Err(Error::Host);
-        }
-        path
+        let url = Url::parse(uri).filter(|url| is_host(url.authority()));
+        url.ok_or(Error::Host)?.rest()
     } else {
         rest
     };
@@ -107,14 +104,10 @@ pub fn is_registered(registered: &str, received: &str) -> bool {
 
 /// The host and what follows the port.
 fn on_loopback(uri: &str) -> Option<(&str, &str)> {
-    let hosts = ["http://127.0.0.1", "http://[::1]"];
-    let host = hosts.into_iter().find(|host| uri.starts_with(host))?;
-    let rest = uri.strip_prefix(host)?;
-    let rest = match rest.strip_prefix(':') {
-        Some(port) => port.trim_start_matches(|c: char| c.is_ascii_digit()),
-        None => rest,
-    };
-    (rest.is_empty() || rest.starts_with(['/', '?'])).then_some((host, rest))
+    let url = Url::parse(uri).filter(|url| url.scheme() == "http" && url.user_info().is_none())?;
+    ["127.0.0.1", "[::1]"]
+        .contains(&url.host())
+        .then(|| (url.host(), url.rest()))
 }
 
 #[cfg(test)]

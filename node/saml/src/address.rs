@@ -1,6 +1,6 @@
 //! Compares addresses as browsers do.
 
-use std::borrow::Cow;
+use castor_url::Url;
 
 /// Whether two URLs lead to the same place: upper and lower case do not matter in the host, nor does the usual port.
 ///
@@ -10,26 +10,13 @@ pub fn is_same(one: &str, other: &str) -> bool {
     one == other || plain(one).is_some_and(|one| plain(other) == Some(one))
 }
 
-/// Scheme, host with its port, and the rest of a web address in their plain spelling.
-fn plain(url: &str) -> Option<(String, String, Cow<'_, str>)> {
-    let (scheme, rest) = url.trim().split_once("://")?;
-    let end = rest.find(['/', '?', '#', '\\']).unwrap_or(rest.len());
-    let (host, rest) = rest.split_at(end);
-    let (scheme, host) = (scheme.to_ascii_lowercase(), host.to_ascii_lowercase());
-    let port = match &*scheme {
-        "https" => ":443",
-        "http" => ":80",
-        _ => return None,
-    };
-    if host.is_empty() || host.contains('@') {
-        return None;
-    }
-    let host = host.strip_suffix(port).unwrap_or(&host).to_owned();
-    let rest = match rest.starts_with('/') {
-        true => Cow::Borrowed(rest),
-        false => Cow::Owned(format!("/{rest}")),
-    };
-    Some((scheme, host, rest))
+/// The origin of a web URL, and what follows the first slash.
+fn plain(url: &str) -> Option<(String, &str)> {
+    let url = Url::parse_web(url.trim()).filter(|url| url.user_info().is_none())?;
+    Some((
+        url.origin()?,
+        url.rest().strip_prefix('/').unwrap_or(url.rest()),
+    ))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use castor_oidc::jwk::Jwk;
 use castor_oidc::{Secret, redirect_uri};
 use castor_proto::ticket::Principal;
 use castor_signing::KeyKind;
+use castor_url::Url;
 
 use super::attributes::Attributes;
 use super::definition::{KeyPlace, RegisteredService};
@@ -282,14 +283,14 @@ impl ScopeClaims {
 
 /// Whether a plain address is at a host of this domain; see [`RedirectUris::Covered`].
 fn is_within(uri: &str, domain: &str) -> bool {
-    let Some((scheme, rest)) = uri.split_once(':') else {
-        return false;
-    };
     if let Some(own) = domain.strip_suffix(':') {
-        return scheme.eq_ignore_ascii_case(own);
+        return uri
+            .split_once(':')
+            .is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case(own));
     }
-    let host = rest.trim_start_matches('/').split([':', '/', '?']).next();
-    let host = host.unwrap_or_default().to_ascii_lowercase();
+    let host = Url::parse(uri)
+        .map_or("", |url| url.host())
+        .to_ascii_lowercase();
     let below = host.strip_suffix(&domain.to_ascii_lowercase());
     below.is_some_and(|below| below.is_empty() || below.ends_with('.'))
 }

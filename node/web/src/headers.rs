@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use castor_url::Url;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
 /// What a page needs in addition to the strict minimum.
@@ -151,21 +152,17 @@ pub fn is_fetchable(url: &str) -> bool {
 /// The entry that allows a browser to load an http(s) URL: its origin, or only its scheme if a policy cannot contain
 /// the origin, such as an address in brackets or a name outside ASCII.
 fn source(url: &str) -> Option<String> {
-    let scheme = scheme(url).filter(|s| s == "https" || s == "http")?;
-    let rest = url.get(scheme.len()..)?.strip_prefix("://")?;
-    let has_host = !rest.is_empty() && !rest.starts_with(['/', '?', '#']);
-    has_host.then(|| origin(url).unwrap_or_else(|| format!("{scheme}:")))
+    let scheme = Url::parse_web(url)?.scheme().to_ascii_lowercase();
+    Some(origin(url).unwrap_or_else(|| format!("{scheme}:")))
 }
 
 /// Scheme, host and port of an http(s) URL, if a policy can contain them.
 fn origin(url: &str) -> Option<String> {
-    let scheme = scheme(url).filter(|s| s == "https" || s == "http")?;
-    let rest = url.get(scheme.len()..)?.strip_prefix("://")?;
-    let host = rest.split(['/', '?', '#']).next()?;
-    let valid = !host.is_empty()
-        && host
-            .bytes()
-            .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_' | b':'));
+    let url = Url::parse_web(url)?;
+    let (scheme, host) = (url.scheme().to_ascii_lowercase(), url.authority());
+    let valid = host
+        .bytes()
+        .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_' | b':'));
     valid.then(|| format!("{scheme}://{host}"))
 }
 

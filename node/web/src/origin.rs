@@ -15,6 +15,7 @@
 use http::{HeaderMap, header};
 
 use super::client_ip;
+use castor_url::Url;
 
 /// Header in which browsers say whether a form comes from the same site.
 pub const SITE: &str = "sec-fetch-site";
@@ -78,13 +79,9 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 /// The scheme of a URL, and its host and port in lower case; without the port if it is the default one.
 fn place_of(url: &str) -> Option<(&str, String)> {
-    let (scheme, rest) = url.split_once("://")?;
-    if !matches!(scheme, "https" | "http") {
-        return None;
-    }
-    let host = rest.split(['/', '?', '#']).next()?;
-    let host = without_port(scheme, host).to_ascii_lowercase();
-    (!host.is_empty()).then_some((scheme, host))
+    let url = Url::parse_web(url)?;
+    let host = without_port(url.scheme(), url.authority()).to_ascii_lowercase();
+    (!host.is_empty()).then_some((url.scheme(), host))
 }
 
 fn without_port<'a>(scheme: &str, host: &'a str) -> &'a str {

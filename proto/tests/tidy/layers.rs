@@ -6,7 +6,8 @@ use crate::source::{File, Repository};
 
 /// The crates below `node/`, from the bottom up. Each may name those above it in this list, `castor-proto` and
 /// `castor-replication`.
-const NODE: [&str; 21] = [
+const NODE: [&str; 22] = [
+    "castor-url",
     "castor-documents",
     "castor-factors",
     "castor-ldap",
@@ -31,10 +32,10 @@ const NODE: [&str; 21] = [
 ];
 
 /// What knows no other crate of the house besides the wire format and `SHARED`.
-const PURE: usize = 6;
+const PURE: usize = 7;
 
-/// Keys are the same for all protocols.
-const SHARED: &str = "castor-signing";
+/// Keys and URLs are the same for all protocols.
+const SHARED: [&str; 2] = ["castor-signing", "castor-url"];
 
 /// The other crates, and the crates of the house that they may name.
 const CRATES: [(&str, &[&str]); 8] = [
@@ -125,7 +126,7 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
     if let Some(place) = NODE.iter().position(|one| *one == name) {
         let mut allowed = NODE[..place].to_vec();
         if place < PURE {
-            allowed.retain(|one| *one == SHARED);
+            allowed.retain(|one| SHARED.contains(one));
         } else {
             allowed.push("castor-replication");
         }

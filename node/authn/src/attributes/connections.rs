@@ -23,6 +23,7 @@ use sqlx::{
 use crate::ldap::secret;
 use castor_config as config;
 use castor_config::clock;
+use castor_url::Url;
 
 /// Firewalls drop idle connections without telling either side.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -52,7 +53,8 @@ impl DatabaseAddress {
                 "url: {says}, such as postgresql://castor@db.example.edu/hr"
             ))
         };
-        let Some((scheme, rest)) = url.split_once("://") else {
+        let Some((scheme, rest)) = Url::parse(url).map(|url| (url.scheme(), url.without_scheme()))
+        else {
             return wrong("is no address of a database: give one");
         };
         if !["postgresql", "postgres", "mysql", "mariadb"].contains(&scheme) {
@@ -60,6 +62,7 @@ impl DatabaseAddress {
                 "begins with neither postgresql:// nor mysql://: other databases cannot be asked; give one",
             );
         }
+        // Not the authority alone: a password may contain a slash.
         let account = rest.split_once('@').map(|(account, _)| account);
         if account.is_some_and(|account| account.contains(':')) || rest.contains("password=") {
             return wrong(

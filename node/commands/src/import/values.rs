@@ -1,5 +1,6 @@
 //! Converts the values of Apereo's properties into Castor's keys.
 
+use castor_url::Url;
 use toml::Value;
 
 /// Keys of castor.toml with their values.
@@ -273,7 +274,7 @@ fn path_of(path: &str) -> &str {
 
 /// `https://sso.example.org/cas`: the public URL, and the path in it.
 pub(super) fn server_prefix(value: &str) -> Mapped {
-    let host = value.split_once("://").map_or(value, |(_, rest)| rest);
+    let host = Url::parse(value).map_or(value, |url| url.without_scheme());
     let path = path_of(
         host.find('/')
             .and_then(|at| host.get(at..))

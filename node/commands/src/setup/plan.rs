@@ -14,6 +14,7 @@ use super::secrets::{self, Identity};
 use castor_config::types::{Cidr, PublicUrl};
 use castor_config::value::Value as _;
 use castor_ops::server::tls;
+use castor_url::Url;
 
 /// The text that `castor setup plan` prints.
 pub(super) const EXAMPLE: &str = include_str!("plan.toml");
@@ -89,13 +90,13 @@ impl Plan {
 
 /// Host and port of a URL with the scheme https.
 fn authority(url: &str) -> (&str, u16) {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let authority = rest.split('/').next().unwrap_or(rest);
-    match authority.rsplit_once(':') {
-        // An address in brackets has colons of its own.
-        Some((host, port)) if !port.ends_with(']') => (host, port.parse().unwrap_or(443)),
-        _ => (authority, 443),
-    }
+    let Some(url) = Url::parse(url) else {
+        return (url, 443);
+    };
+    (
+        url.host(),
+        url.port().and_then(|port| port.parse().ok()).unwrap_or(443),
+    )
 }
 
 /// Takes keys out of the table; what is left nobody knows.

@@ -24,6 +24,7 @@ use castor_authn::password;
 use castor_config::clock::Rng;
 use castor_config::files::{self, PRIVATE, PUBLIC};
 use castor_services::file::{LAST, ServiceFolder, definitions};
+use castor_url::Url;
 
 /// The file that names the application for which a definition was made. It is empty in the folder of a cluster that comes from a
 /// backup, and so has its own definitions.
@@ -498,7 +499,7 @@ fn nginx(plan: &Plan) -> NginxText {
 /// Name and text of the definition of an application: its address and all below it. Every other definition comes first.
 fn definition(application: &str) -> (String, String) {
     let address = application.trim_end_matches('/');
-    let host = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = Url::parse(address).map_or(address, |url| url.without_scheme());
     let name: String = host
         .chars()
         .map(|c| {

@@ -1,5 +1,6 @@
 //! For whom keys sign, and from which pages.
 
+use castor_url::Url;
 use std::net::IpAddr;
 
 /// Why keys cannot work with these settings.
@@ -75,21 +76,9 @@ impl RelyingParty {
 
 /// The host of an origin that is written as browsers do. They offer keys over HTTPS, and to `localhost`.
 fn host_of(origin: &str) -> Option<&str> {
-    let (scheme, rest) = origin.split_once("://")?;
-    let (host, port) = match rest.split_once(':') {
-        Some((host, port)) => (host, Some(port)),
-        None => (rest, None),
-    };
-    let default = match scheme {
-        "https" => 443,
-        "http" if host == "localhost" => 80,
-        _ => return None,
-    };
-    let is_port = |port: &str| {
-        let number: Option<u16> = port.parse().ok();
-        number.is_some_and(|number| number != default && number.to_string() == port)
-    };
-    (is_host(host) && port.is_none_or(is_port)).then_some(host)
+    let url = Url::parse_web(origin)?;
+    let is_secure = url.has_scheme("https") || url.host() == "localhost";
+    (is_secure && is_host(url.host()) && url.origin()? == origin).then(|| url.host())
 }
 
 fn is_host(text: &str) -> bool {

@@ -4,6 +4,7 @@ use super::{Error, ServiceProvider};
 use crate::address;
 use crate::binding::{PAOS, POST, REDIRECT};
 use crate::xml::{Element, truth};
+use castor_url::Url;
 
 /// An `AssertionConsumerService`: takes responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,10 +155,9 @@ pub(super) fn order(is_default: Option<bool>) -> u8 {
 /// Checks a URL that a browser will be sent to: `javascript:` would run as our own page.
 pub(super) fn url(text: &str, name: &'static str) -> Result<String, Error> {
     let text = text.trim();
-    let (scheme, rest) = text.split_once("://").ok_or(Error::Url(name))?;
-    let web = matches!(&*scheme.to_ascii_lowercase(), "http" | "https");
-    let host = !rest.is_empty() && !rest.starts_with(['/', '?', '#']);
-    if web && host && !text.contains(|c: char| c.is_whitespace() || c.is_control()) {
+    if Url::parse_web(text).is_some()
+        && !text.contains(|c: char| c.is_whitespace() || c.is_control())
+    {
         Ok(text.to_owned())
     } else {
         Err(Error::Url(name))

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use castor_api::oidc::OidcClient;
 use castor_config::clock::Rng;
 use castor_oidc::redirect_uri::{self, Error};
+use castor_url::Url;
 use serde_json::{Value as Json, json};
 
 use super::address::{SPECIAL, literal};
@@ -70,22 +71,15 @@ pub fn check(uri: &str) -> Result<(), Unusable> {
         return Err(Unusable::Pattern);
     }
     redirect_uri::check(uri)?;
-    match uri.split_once("://") {
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") && !is_near(rest) => {
-            Err(Unusable::Open)
-        }
+    match Url::parse(uri) {
+        Some(url) if url.has_scheme("http") && !is_near(url.host()) => Err(Unusable::Open),
         _ => Ok(()),
     }
 }
 
-/// Whether an address without its scheme is on this machine or in a private network.
-fn is_near(rest: &str) -> bool {
-    let host = rest.split(['/', '?']).next().unwrap_or_default();
-    let host = match host.strip_prefix('[') {
-        Some(host) => host.split(']').next(),
-        None => host.split(':').next(),
-    };
-    let host = host.unwrap_or_default();
+/// Whether a host is this machine or in a private network.
+fn is_near(host: &str) -> bool {
+    let host = host.trim_matches(['[', ']']);
     match host.parse() {
         Ok(IpAddr::V4(ip)) => ip.is_loopback() || ip.is_private() || ip.is_link_local(),
         Ok(IpAddr::V6(ip)) => {

@@ -5,6 +5,7 @@
 //! the program did not read are reported at the end.
 
 use crate::json::{Member, Node, Value};
+use castor_url::Url;
 
 /// One error or warning, with its line and key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -457,16 +458,9 @@ pub(super) fn is_nearly(written: &str, key: &str) -> bool {
 
 /// Whether a URL is http or https, without user, control characters or blanks.
 pub(super) fn is_web_url(url: &str) -> bool {
-    let lower = url.to_ascii_lowercase();
-    let rest = lower
-        .strip_prefix("https://")
-        .or_else(|| lower.strip_prefix("http://"));
-    rest.is_some_and(|rest| {
-        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-        !authority.is_empty()
-            && !authority.contains(['@', '\\'])
-            && !url.chars().any(|c| c.is_control() || c.is_whitespace())
-    })
+    let is_plain = |url: Url<'_>| url.user_info().is_none() && !url.rest().starts_with('\\');
+    Url::parse_web(url).is_some_and(is_plain)
+        && !url.chars().any(|c| c.is_control() || c.is_whitespace())
 }
 
 /// The absolute path that a location names, written plainly or as a `file:` URL.

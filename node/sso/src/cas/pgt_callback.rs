@@ -17,6 +17,7 @@ use castor_ops::audit::{Action, Reason, Why};
 use castor_ops::outbound::{OutboundRequest, Purpose, Reach, Target};
 use castor_services::RegisteredService;
 use castor_services::service_url::{ServiceUrl, ServiceUrlError};
+use castor_url::Url;
 use castor_web::form;
 
 /// Longest callback URL, as received.
@@ -203,17 +204,14 @@ fn with_ids(url: &str, iou: &str, id: &str) -> String {
 
 /// The part of a callback URL that may appear in logs: no user name, password, path or query.
 fn host_of(url: &str) -> String {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    let end = rest
-        .find(|c: char| matches!(c, '/' | '?' | '#' | '\\') || c.is_control())
-        .unwrap_or(rest.len());
-    let authority = rest.get(..end).unwrap_or_default();
-    let host = authority.rsplit('@').next().unwrap_or_default();
-    if scheme.is_empty() {
-        host.to_owned()
-    } else {
-        format!("{scheme}://{host}")
+    let printable = url.split(char::is_control).next().unwrap_or_default();
+    if let Some(url) = Url::parse(printable) {
+        return url.root();
     }
+    let completed = format!("https://{printable}");
+    Url::parse(&completed)
+        .map_or("", |url| url.host_and_port())
+        .to_owned()
 }
 
 #[cfg(test)]

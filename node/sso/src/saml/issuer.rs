@@ -4,6 +4,7 @@ use castor_saml::address;
 
 use super::application::Application;
 use castor_config::Config;
+use castor_url::Url;
 use castor_web::paths::{
     SAML_ECP, SAML_POST_SLO, SAML_POST_SSO, SAML_REDIRECT_SLO, SAML_REDIRECT_SSO,
     SAML_SIMPLE_SIGN_SSO,
@@ -32,12 +33,10 @@ impl Issuer {
             Some(url) => url.0.as_str(),
             None => own?.strip_suffix(IDP)?,
         };
-        let (scheme, rest) = base.split_once("://")?;
-        let host = rest.split('/').next()?;
         Some(Self {
             entity_id: own.map_or_else(|| format!("{base}{IDP}"), str::to_owned),
             base: base.to_owned(),
-            origin: format!("{scheme}://{host}"),
+            origin: Url::parse(base)?.root(),
         })
     }
 

@@ -7,7 +7,7 @@ use castor_saml::metadata::Texts;
 
 use super::application::Application;
 use crate::sign_in::login::service_info;
-use crate::sign_in::login::warn::origin_of;
+use castor_url::Url;
 use castor_web::language::{LanguageWishes, Tag};
 use castor_web::pages::ServiceInfo;
 
@@ -48,9 +48,12 @@ impl Application {
 }
 
 fn tells_nobody(logo: &str, consumer: &str) -> bool {
-    let host = format!("{}/", origin_of(consumer));
-    let start = logo.get(..host.len()).unwrap_or_default();
-    logo.starts_with("data:") || start.eq_ignore_ascii_case(&host)
+    let origin = |url| {
+        Url::parse(url)
+            .filter(|url| url.user_info().is_none())?
+            .origin()
+    };
+    logo.starts_with("data:") || origin(logo).is_some_and(|logo| Some(logo) == origin(consumer))
 }
 
 /// The text in the first of these languages that it has, else in English, else in any.

@@ -23,6 +23,7 @@ use crate::sign_in::logout::{Outcome, Way};
 use crate::sign_in::request::{HttpRequest, RequestContext, set_cookie};
 use crate::sign_in::target::LoginRefusal;
 use castor_cluster::tickets::{Found, Session, began_in};
+use castor_url::Url;
 use castor_web::cookies;
 use castor_web::form;
 use castor_web::pages::ErrorKind;
@@ -99,16 +100,10 @@ impl ReceivedLogout {
             return Some(Last::Errand(answer.to_text()));
         }
         let consumer = provider.consumer(Wish::default()).ok();
-        let front = consumer.and_then(|consumer| front_page(&consumer.location));
+        let front =
+            consumer.and_then(|consumer| Some(Url::parse(&consumer.location)?.root() + "/"));
         front.filter(|_| terms.logout.answered).map(Last::Url)
     }
-}
-
-/// The front page of the host that has a URL.
-fn front_page(url: &str) -> Option<String> {
-    let (scheme, rest) = url.split_once("://")?;
-    let host = rest.split(['/', '?', '#']).next()?;
-    Some(format!("{scheme}://{host}/"))
 }
 
 impl Saml {

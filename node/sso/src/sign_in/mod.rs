@@ -51,6 +51,7 @@ use castor_ops::audit::Audit;
 use castor_ops::outbound::Outbound;
 use castor_services::Registry;
 use castor_upstream::Upstreams;
+use castor_url::Url;
 use castor_web::Web;
 use castor_web::cookies::CookieJar;
 use castor_web::pin::Pins;
@@ -231,10 +232,8 @@ impl Sso {
     /// The host that people see in the browser, if it is configured.
     fn public_host(&self) -> Option<String> {
         let config = self.config.load();
-        let rest = config.http.public_url.as_ref()?.0.split_once("://")?.1;
-        let host = rest.split('/').next()?.to_ascii_lowercase();
-        // Browsers leave out the default port in `Origin`.
-        Some(host.strip_suffix(":443").unwrap_or(&host).to_owned())
+        let origin = config.http.public_url.as_ref()?.url()?.origin()?;
+        Some(Url::parse(&origin)?.authority().to_owned())
     }
 
     /// Whether the node answers requests that belong to an earlier sign-in. A draining node still does.

@@ -1,7 +1,8 @@
 //! Describes an application that could not be told, for the log and the audit record: name, URL and reason.
 
 use super::recipients::{Notice, Unwritten};
-use castor_services::url::{authority_end, path_end, without_session};
+use castor_services::url::{path_end, without_session};
+use castor_url::Url;
 
 /// Most characters of each part.
 const PART_MAX: usize = 160;
@@ -61,13 +62,10 @@ pub(super) fn list(untold: &[Untold]) -> String {
 
 fn place(url: &str) -> String {
     let url = without_session(url);
-    let whole = url.get(..path_end(&url)).unwrap_or_default();
-    let Some((scheme, rest)) = whole.split_once("://") else {
-        return whole.to_owned();
-    };
-    let (authority, path) = rest.split_at(authority_end(rest));
-    let host = authority.rsplit('@').next().unwrap_or_default();
-    format!("{scheme}://{host}{path}")
+    match Url::parse(&url) {
+        Some(url) => url.root() + url.path(),
+        None => url.get(..path_end(&url)).unwrap_or_default().to_owned(),
+    }
 }
 
 fn cut(text: &str) -> String {

@@ -18,6 +18,7 @@ use super::properties::{Placeholders, Property};
 use super::values;
 use castor_config::upstream::{Upstreams, is_protected};
 use castor_config::value::Value as _;
+use castor_url::Url;
 use kinds::Kind;
 use people::Naming;
 
@@ -203,7 +204,8 @@ impl Provider {
     /// The value of a field that is an address of the provider. One with a password is not shown.
     fn address(&mut self, field: &str) -> Option<String> {
         let url = self.group.text(field)?;
-        let host = url.split('/').nth(2).filter(|_| url.contains("://"));
+        // Not `user_info`: the password may contain a character that ends the authority.
+        let host = Url::parse(&url).and_then(|url| url.without_scheme().split('/').next());
         if host.is_some_and(|host| host.contains('@')) {
             let why = "has a user name or password in the address, which Castor does not send: name an address without";
             self.group.refuse(field, why);

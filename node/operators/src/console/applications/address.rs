@@ -2,6 +2,7 @@
 
 use castor_services::address::{REST, SPECIAL};
 use castor_services::service_url::ServiceUrl;
+use castor_url::Url;
 
 /// The pattern for what somebody typed: an address, or a pattern already. `None` if it is neither.
 pub(super) fn pattern_of(typed: &str) -> Option<String> {
@@ -16,21 +17,10 @@ pub(super) fn pattern_of(typed: &str) -> Option<String> {
         return None;
     }
     let url = ServiceUrl::parse(&address).ok()?;
-    let scheme = address.split("://").next()?;
-    // Who needs another one can write a pattern.
-    if !["http", "https"]
-        .iter()
-        .any(|web| scheme.eq_ignore_ascii_case(web))
-    {
-        return None;
-    }
     let plain = url.plain().unwrap_or(address);
-    let end = plain.find(['?', '#']).unwrap_or(plain.len());
-    let address = plain.get(..end)?.trim_end_matches('/');
-    let (_, host) = address.split_once("://")?;
-    if host.is_empty() {
-        return None;
-    }
+    // Other schemes need a pattern.
+    let url = Url::parse_web(&plain)?;
+    let address = url.root() + url.path().trim_end_matches('/');
     let mut pattern = "^".to_owned();
     for c in address.chars() {
         if SPECIAL.contains(c) {

@@ -82,11 +82,8 @@ impl RequestContext<'_> {
     /// The URL at which the client reaches one of Castor's paths.
     fn own_url(&self, path: &str) -> String {
         let config = self.sso.config.load();
-        if let Some(url) = &config.http.public_url
-            && let Some((scheme, rest)) = url.0.split_once("://")
-        {
-            let host = rest.split('/').next().unwrap_or(rest);
-            return format!("{scheme}://{host}{path}");
+        if let Some(url) = config.http.public_url.as_ref().and_then(|url| url.url()) {
+            return url.root() + path;
         }
         let host = self.headers.get(header::HOST);
         match host.and_then(|host| host.to_str().ok()) {

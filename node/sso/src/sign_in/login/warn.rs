@@ -20,6 +20,7 @@ use castor_cluster::tickets::Session;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::access::Access;
 use castor_services::upstream;
+use castor_url::Url;
 use castor_web::cookies;
 use castor_web::flow::FlowState;
 use castor_web::headers::Needs;
@@ -137,7 +138,7 @@ impl RequestContext<'_> {
                 execution,
                 action,
                 service,
-                address: address.to_owned(),
+                address,
                 username: session.tgt.principal.id.clone(),
             })),
             Question::Allow(disclosed) => {
@@ -149,7 +150,7 @@ impl RequestContext<'_> {
                     execution,
                     action,
                     service,
-                    address: address.to_owned(),
+                    address,
                     lasts: disclosed.scopes.contains(LASTING),
                     shown: format!("{:016x}", disclosed.digest()),
                     facts: disclosed.attributes,
@@ -211,12 +212,13 @@ impl RequestContext<'_> {
     }
 }
 
-/// Scheme and host of a service URL, which users recognise. A URL without a host is returned whole.
-pub(crate) fn origin_of(url: &str) -> &str {
-    let host = url.find("://").map_or(url.len(), |at| at + 3);
-    let rest = url.get(host..).unwrap_or_default();
-    let end = rest.find(['/', '?', '#', ';']).unwrap_or(rest.len());
-    url.get(..host + end).unwrap_or(url)
+/// Scheme and host of a service URL, which users recognise. Any other name is returned whole.
+fn origin_of(name: &str) -> String {
+    let root = Url::parse(name).map(|url| url.root());
+    // Java servers may put `;jsessionid` right after the host.
+    root.as_deref()
+        .map_or(name, |root| root.split(';').next().unwrap_or(root))
+        .to_owned()
 }
 
 #[cfg(test)]

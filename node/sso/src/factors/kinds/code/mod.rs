@@ -239,8 +239,7 @@ fn issuer(page: &Asking<'_>) -> String {
         return issuer.clone();
     }
     let public = config.http.public_url.as_ref();
-    let place = public.and_then(|url| url.0.split_once("://"));
-    let place = place.map(|(_, place)| place.trim_end_matches('/'));
+    let place = public.and_then(|url| Some(url.url()?.without_scheme()));
     let place = place.or(page.host).unwrap_or_default();
     // Nearly all servers are there.
     totp::issuer(

@@ -3,21 +3,19 @@
 use castor_factors::webauthn::RelyingParty;
 
 use castor_config::Config;
+use castor_url::Url;
 
 /// Castor as keys know it. `None` if its address is not configured, or unfit for keys.
 pub fn relying_party(config: &Config) -> Option<RelyingParty> {
-    let own = config.http.public_url.as_ref().map(|url| {
-        let origin = url.0.strip_suffix(url.path()).unwrap_or(&url.0);
-        origin.strip_suffix(":443").unwrap_or(origin).to_owned()
-    });
+    let own = config
+        .http
+        .public_url
+        .as_ref()
+        .and_then(|url| url.url()?.origin());
     let configured = config.factors.key_origins.iter().cloned();
     let origins: Vec<String> = own.into_iter().chain(configured).collect();
-    let host = |origin: &String| {
-        let (_, host) = origin.split_once("://")?;
-        host.split(':').next().map(str::to_owned)
-    };
     let id = config.factors.key_host.clone();
-    let id = id.or_else(|| host(origins.first()?))?;
+    let id = id.or_else(|| Some(Url::parse(origins.first()?)?.host().to_owned()))?;
     let origins: Vec<&str> = origins.iter().map(String::as_str).collect();
     let party = RelyingParty::new(&id, &config.web.title, &origins);
     party
