@@ -6,9 +6,9 @@
 
 use std::hint::black_box;
 
+use castor_cas::outcome::{AuthenticationFacts, Outcome, Success};
+use castor_cas::response::{json, plain, xml};
 use castor_config::Config;
-use castor_sso::cas::outcome::{AuthenticationFacts, Outcome, Success};
-use castor_sso::cas::response::{json, plain, xml};
 use castor_web::Look;
 use castor_web::language::LanguageWishes;
 use castor_web::pages::{Failure, LoginPage, Page};

@@ -6,7 +6,7 @@
 //! file.
 //!
 //! The whole node was one crate once. Filters that name a part of it, such as `castor_node::services`, go on selecting the
-//! lines of this part alone, which now has the target `castor_services`.
+//! lines of this part alone, which now has the target `castor_services`. The same holds for the protocols in `castor_sso`.
 
 use std::collections::BTreeMap;
 
@@ -53,6 +53,13 @@ const ROOMS: [(&str, &str); 29] = [
     ("sso", "castor_sso::sign_in"),
     ("tickets", "castor_cluster::tickets"),
     ("web", "castor_web"),
+];
+
+/// The modules of `castor_sso` that are crates today.
+const PROTOCOLS: [(&str, &str); 3] = [
+    ("castor_sso::cas", "castor_cas"),
+    ("castor_sso::oidc", "castor_oidc_provider"),
+    ("castor_sso::saml", "castor_saml_idp"),
 ];
 
 /// Too many targets have a temporary level.
@@ -107,6 +114,14 @@ fn renamed(target: &str) -> Option<String> {
     // The deeper rooms of a room follow it.
     let mut found = rooms.filter_map(|(room, today)| Some(format!("{today}{}", rest(room)?)));
     found.next()
+}
+
+/// The target of today for one of a protocol in `castor_sso`.
+fn moved(target: &str) -> Option<String> {
+    PROTOCOLS.iter().find_map(|(module, today)| {
+        let rest = target.strip_prefix(module)?;
+        (rest.is_empty() || rest.starts_with("::")).then(|| format!("{today}{rest}"))
+    })
 }
 
 /// What was given for the nearest target, `None` for everything, and its level.
@@ -177,8 +192,24 @@ impl Levels {
         text
     }
 
-    /// What was given, and what follows from it for the parts of the server that were modules of `castor_node`.
+    /// What was given, and what follows from it for modules that have moved.
     fn in_force(&self) -> BTreeMap<Option<String>, &'static str> {
+        let (given, before) = (self.given(), self.with_former_rooms());
+        let mut all = before.clone();
+        let modules = PROTOCOLS.iter().map(|(module, _)| *module);
+        for target in modules.chain(before.keys().flatten().map(String::as_str)) {
+            if let Some(today) = moved(target)
+                && nearest(&given, Some(&today)).is_none_or(|(named, _)| named.is_none())
+                && let Some((Some(_), level)) = nearest(&before, Some(target))
+            {
+                all.insert(Some(today), level);
+            }
+        }
+        all
+    }
+
+    /// The same for the modules of `castor_node` alone.
+    fn with_former_rooms(&self) -> BTreeMap<Option<String>, &'static str> {
         let given = self.given();
         let named = given.keys().flatten();
         let former: Vec<String> = named
@@ -309,8 +340,16 @@ mod tests {
             "{directives}"
         );
         assert!(!directives.contains(",castor_web=INFO"), "{directives}");
-        let others = Levels::new("info,castor_sso::cas=debug");
-        assert_eq!(others.directives(), "info,castor_sso::cas=debug");
+        let others = Levels::new("info,castor_cas=debug");
+        assert_eq!(others.directives(), "info,castor_cas=debug");
+        let protocols = Levels::new("info,castor_sso=warn,castor_sso::cas::rest=debug");
+        assert_eq!(effective(&protocols, "castor_cas::rest::users"), "DEBUG");
+        assert_eq!(effective(&protocols, "castor_cas::proxy"), "WARN");
+        assert_eq!(effective(&protocols, "castor_oidc_provider"), "WARN");
+        assert_eq!(
+            effective(&Levels::new("castor_node::saml=trace"), "castor_saml_idp"),
+            "TRACE"
+        );
     }
 
     #[test]

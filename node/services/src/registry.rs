@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use super::definition::{Protocol, RegisteredService, Standing};
 use super::index::Index;
 use super::rivals::{self, Claim};
+use super::service_url::ServiceUrl;
 use super::twins::Making;
 use super::url::without_session;
 
@@ -408,6 +409,18 @@ impl Registry {
         plain: Option<&str>,
     ) -> Result<Arc<RegisteredService>, Uncovered> {
         self.current.load().definition_for(url, plain).cloned()
+    }
+
+    /// The definition for the URL of a CAS service. Logs why a URL is refused that some definition covers.
+    pub fn cas_service(&self, url: &ServiceUrl) -> Option<Arc<RegisteredService>> {
+        match self.definition_for(&url.matchable(), url.plain().as_deref()) {
+            Ok(service) => Some(service),
+            Err(Uncovered::Unknown) => None,
+            Err(error) => {
+                tracing::warn!("service URL refused: {error}");
+                None
+            }
+        }
     }
 
     /// The definition for a SAML 2 service provider with this entity id. It may be disabled, expired or refused, as for a

@@ -16,6 +16,7 @@ use castor_cluster::tickets::{LimitMetrics, Tickets};
 use castor_config::Live;
 use castor_config::clock::{Clock, Rng};
 use castor_metadata::{Network, Providers};
+use castor_oidc_provider::Oidc;
 use castor_operators::admin::Doctor;
 use castor_ops::audit::Audit;
 use castor_ops::capacity::{self, Recorder};
@@ -24,8 +25,7 @@ use castor_ops::metrics::Metrics;
 use castor_ops::outbound::{Outbound, OutboundMetrics};
 use castor_ops::server::tls::TlsAcceptor;
 use castor_preflight::Checked;
-use castor_sso::oidc::Oidc;
-use castor_sso::saml::Saml;
+use castor_saml_idp::Saml;
 use castor_sso::slo::{self, Slo, SloMetrics};
 use castor_upstream::Upstreams;
 

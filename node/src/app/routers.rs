@@ -114,7 +114,9 @@ impl Routers {
         let over_tcp = for_operators(Access::over_tcp(config.ops.token.as_ref()));
         let account = Account::new(Arc::clone(&sso), admin.clone())
             .map_err(|error| AppError::failed(error.to_string()))?;
-        let protocols = shared.saml.router(&sso).merge(shared.oidc.router(&sso));
+        let protocols = castor_cas::router(&sso)
+            .merge(shared.saml.router(&sso))
+            .merge(shared.oidc.router(&sso));
         let others = protocols.merge(console.router()).merge(account.router());
         let body_limit = DefaultBodyLimit::max(config.http.max_body.0);
         Ok(Self {
@@ -138,8 +140,8 @@ fn build_health(shared: &Shared) -> Health {
 /// Lets applications of each protocol use the login page, and remembers what people allow them.
 fn with_protocols(sso: Sso, shared: &Shared) -> Arc<Sso> {
     let sso = sso.with_consents(shared.documents.clone());
-    let sso = sso.with_oidc(shared.oidc.clone());
-    Arc::new(sso.with_saml(shared.saml.clone()).with_cas())
+    let sso = shared.oidc.register(sso).with_protocol(shared.saml.clone());
+    Arc::new(castor_cas::register(sso))
 }
 
 /// The endpoints for operators who pass `access`.

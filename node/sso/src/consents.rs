@@ -20,7 +20,7 @@ use castor_cluster::documents::{CONSENT, Change, ChangeRefusal, Documents, Seen}
 /// What a node tells the others that asks people, and remembers what they say.
 pub(crate) const KNOWN_AS: &str = "consent";
 /// The same for a node that tells people what a SAML application learns.
-pub(crate) const TELLS: &str = "attribute-notice";
+pub const TELLS: &str = "attribute-notice";
 /// What stands before an application of which a person was told, and not asked. So a notice never counts as a consent, and an
 /// older release keeps the difference.
 const NOTICE: &str = "notice:";

@@ -6,7 +6,7 @@ use crate::source::{File, Repository};
 
 /// The crates below `node/`, from the bottom up. Each may name those above it in this list, `castor-proto` and
 /// `castor-replication`.
-const NODE: [&str; 22] = [
+const NODE: [&str; 25] = [
     "castor-url",
     "castor-documents",
     "castor-factors",
@@ -27,9 +27,14 @@ const NODE: [&str; 22] = [
     "castor-commands",
     "castor-demo",
     "castor-sso",
+    "castor-cas",
+    "castor-oidc-provider",
+    "castor-saml-idp",
     "castor-operators",
     "castor-node",
 ];
+/// They do not see each other.
+const PROTOCOLS: [&str; 3] = ["castor-cas", "castor-oidc-provider", "castor-saml-idp"];
 
 /// What knows no other crate of the house besides the wire format and `SHARED`.
 const PURE: usize = 7;
@@ -80,6 +85,9 @@ const OWNED: [(&str, &[&str]); 6] = [
             "castor-web",
             "castor-demo",
             "castor-sso",
+            "castor-cas",
+            "castor-oidc-provider",
+            "castor-saml-idp",
             "castor-operators",
             "castor-node",
             // The bare server that the node is measured against.
@@ -129,6 +137,9 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
             allowed.retain(|one| SHARED.contains(one));
         } else {
             allowed.push("castor-replication");
+        }
+        if PROTOCOLS.contains(&name) {
+            allowed.retain(|one| !PROTOCOLS.contains(one));
         }
         allowed.push("castor-proto");
         return Some(allowed);

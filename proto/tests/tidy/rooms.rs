@@ -17,12 +17,7 @@ const FLOORS: [(&str, &[&[&str]]); 3] = [
     ),
     (
         "node/sso/src/",
-        &[
-            &["cas", "oidc", "saml"],
-            &["sign_in"],
-            &["slo", "factors", "consents"],
-            &["mail"],
-        ],
+        &[&["sign_in"], &["slo", "factors", "consents"], &["mail"]],
     ),
     (
         "node/operators/src/",
@@ -151,14 +146,14 @@ fn imports_are_taken_apart() {
 }
 
 #[test]
-fn protocols_do_not_import_each_other() {
+fn neighbours_do_not_import_each_other() {
     let text =
-        "//! x\nuse crate::cas::login;\nuse crate::sign_in::request;\nuse castor_ops::audit;\n";
+        "//! x\nuse crate::factors::Record;\nuse crate::mail::What;\nuse castor_ops::audit;\n";
     let file = File {
-        path: "node/sso/src/saml/request.rs".to_owned(),
+        path: "node/sso/src/slo/mod.rs".to_owned(),
         text: text.to_owned(),
     };
     let findings = imports_of(&file);
     assert_eq!(findings.len(), 1, "{findings:?}");
-    assert!(findings[0].contains("saml may not import cas"));
+    assert!(findings[0].contains("slo may not import factors"));
 }

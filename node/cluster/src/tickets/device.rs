@@ -2,11 +2,11 @@
 //!
 //! | what is kept | its id is made of | who looks for it |
 //! |---|---|---|
-//! | the wish of the device | the typed code | the node where the person is |
-//! | the right to answer it | chance; it stands in the wish, and in what the device holds | whoever wants to answer |
+//! | the request of the device | the typed code | the node where the person is |
+//! | the right to answer it | chance; it stands in the request, and in what the device holds | whoever wants to answer |
 //! | the answer | the right to answer | the node that the device asks |
 //!
-//! Wish and answer are proxy-granting tickets whose ids nobody learns, like a [grant](super::Grant). All connected nodes have them
+//! StoredDeviceRequest and answer are proxy-granting tickets whose ids nobody learns, like a [grant](super::Grant). All connected nodes have them
 //! before device or person hear of it, so they survive as long as one node does.
 //!
 //! The right to answer is a transient ticket. A majority of the nodes in its view, usually two of three, decides who uses it (rule 7).
@@ -33,13 +33,13 @@ use super::{TicketError, Tickets};
 const LABEL: &[u8] = b"device\0";
 /// Devices begin without a sign-in. With this many transient tickets on a node they have to wait, so that they leave room for
 /// others.
-const WISHES_MAX: i64 = 50_000;
-/// What stands in the ids of wishes in place of a node.
+const REQUESTS_MAX: i64 = 50_000;
+/// What stands in the ids of requests in place of a node.
 const NOBODY: &str = "device";
 
 /// What a device wants.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wish {
+pub struct StoredDeviceRequest {
     /// The right to answer it.
     pub right: TicketId,
     /// What the caller has kept with it.
@@ -48,7 +48,7 @@ pub struct Wish {
 
 /// What the person says.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Said {
+pub enum DeviceAnswer {
     /// Yes, and the device may have this.
     Yes(String),
     /// No.
@@ -56,12 +56,12 @@ pub enum Said {
 }
 
 impl Tickets {
-    /// Keeps a wish under the code that the person will type. `application` tells operators who has it. Returns the right to
+    /// Keeps a request under the code that the person will type. `application` tells operators who has it. Returns the right to
     /// answer it; `None` if another device shows the same code now.
     ///
     /// # Errors
     /// [`TicketError::Full`] or [`TicketError::NotNow`].
-    pub async fn wish(
+    pub async fn store_device_request(
         &self,
         code: &str,
         application: &str,
@@ -69,7 +69,7 @@ impl Tickets {
         life: Duration,
     ) -> Result<Option<TicketId>, TicketError> {
         let (ring, store) = (self.keyring(), self.handle.store());
-        if store.gauges().tickets(TicketKind::Tst) >= WISHES_MAX {
+        if store.gauges().tickets(TicketKind::Tst) >= REQUESTS_MAX {
             return Err(TicketError::Full);
         }
         let key = ring.current();
@@ -88,11 +88,14 @@ impl Tickets {
         Ok(Some(right))
     }
 
-    /// The wish of the device that shows this code, if there is one.
+    /// The request of the device that shows this code, if there is one.
     ///
     /// # Errors
     /// [`TicketError::NotNow`]: another node may be able to answer.
-    pub async fn wish_of(&self, code: &str) -> Result<Option<Wish>, TicketError> {
+    pub async fn find_device_request(
+        &self,
+        code: &str,
+    ) -> Result<Option<StoredDeviceRequest>, TicketError> {
         for key in self.keyring().iter() {
             let Some(id) = id_of(key, code) else {
                 continue;
@@ -106,28 +109,28 @@ impl Tickets {
                 && let Ok(right) = TicketId::parse(right)
             {
                 let about = about.clone();
-                return Ok(Some(Wish { right, about }));
+                return Ok(Some(StoredDeviceRequest { right, about }));
             }
         }
         Ok(None)
     }
 
-    /// Answers a wish, once. `who` names the answer, also when its request is sent again. Returns whether it counts: somebody else
+    /// Answers a request, once. `who` names the answer, also when its request is sent again. Returns whether it counts: somebody else
     /// may have been quicker, or the code is too old.
     ///
     /// # Errors
     /// [`TicketError::NotNow`]: nobody has decided, so the person can try again.
-    pub async fn answer_wish(
+    pub async fn answer_device_request(
         &self,
         (right, who): (&TicketId, &str),
         application: &str,
-        said: Said,
+        said: DeviceAnswer,
         life: Duration,
     ) -> Result<bool, TicketError> {
         // Another answer of the same person is another attempt.
         let who = match &said {
-            Said::Yes(_) => format!("yes {who}"),
-            Said::No => format!("no {who}"),
+            DeviceAnswer::Yes(_) => format!("yes {who}"),
+            DeviceAnswer::No => format!("no {who}"),
         };
         if self.use_state_as(right, &who).await?.is_none() {
             return Ok(false);
@@ -136,11 +139,11 @@ impl Tickets {
             .beside(LABEL, TicketKind::Pgt, right)
             .ok_or(TicketError::NotNow)?;
         match said {
-            Said::Yes(text) => {
+            DeviceAnswer::Yes(text) => {
                 self.keep_for_all((id, key), application, vec![text], life)
                     .await?;
             }
-            Said::No => {
+            DeviceAnswer::No => {
                 let reason = DestroyReason::Operator;
                 let destroyed = self.handle.destroy_key(id.key(), TicketKind::Pgt, reason);
                 destroyed.await?;
@@ -150,14 +153,14 @@ impl Tickets {
     }
 
     /// What the person has said; `None` if nothing yet, or if only a node knows that does not answer.
-    pub async fn answer_of(&self, right: &TicketId) -> Option<Said> {
+    pub async fn find_device_answer(&self, right: &TicketId) -> Option<DeviceAnswer> {
         let (id, _) = self.beside(LABEL, TicketKind::Pgt, right)?;
         match self.handle.look_up_key(id.key()).await {
             LookUp::Live(ticket) => stored_texts(&ticket.body.payload)
                 .first()
                 .cloned()
-                .map(Said::Yes),
-            LookUp::Destroyed => Some(Said::No),
+                .map(DeviceAnswer::Yes),
+            LookUp::Destroyed => Some(DeviceAnswer::No),
             LookUp::Unknown
             | LookUp::Unplaced
             | LookUp::Expired
@@ -199,7 +202,7 @@ fn stored_texts(payload: &Payload) -> &[String] {
     }
 }
 
-/// The id of the wish behind a code, the same on every node.
+/// The id of the request behind a code, the same on every node.
 fn id_of(key: &KeyEntry, code: &str) -> Option<TicketId> {
     let mut hasher = blake3::Hasher::new_keyed(key.subkey(Purpose::Derive));
     hasher.update(b"device code\0").update(code.as_bytes());

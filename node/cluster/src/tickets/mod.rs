@@ -15,8 +15,8 @@
 //! | [`Tickets::keep`], [`Tickets::use_state`] | a majority of the ticket's view, 2 s |
 //! | [`Tickets::use_once`], [`Tickets::use_value_once`] | a majority of the voters, 2 s |
 //! | [`Tickets::begin_grant`], [`Tickets::go_offline`], [`Tickets::end_grant`] | every peer's acknowledgement, 1 s |
-//! | [`Tickets::wish`], [`Tickets::answer_wish`] | a majority of the ticket's view, 2 s, and every peer's acknowledgement, 1 s |
-//! | [`Tickets::wish_of`], [`Tickets::answer_of`] | the same as [`Tickets::session`] |
+//! | [`Tickets::store_device_request`], [`Tickets::answer_device_request`] | a majority of the ticket's view, 2 s, and every peer's acknowledgement, 1 s |
+//! | [`Tickets::find_device_request`], [`Tickets::find_device_answer`] | the same as [`Tickets::session`] |
 //! | [`Tickets::holder`] | the same as [`Tickets::session`] |
 //! | [`Tickets::refresh`] | nothing; when a token is shown too late, every peer's acknowledgement |
 //! | [`Tickets::too_many`], [`Tickets::has_room_for`] | nothing |
@@ -46,7 +46,7 @@ use castor_config::Live;
 
 pub use castor_replication::engine::Deciders;
 pub use consume::{ClaimRequest, Consumed, Granted, Recalled, Refusal};
-pub use device::{Said, Wish};
+pub use device::{DeviceAnswer, StoredDeviceRequest};
 pub use grant::{Grant, Holder, NextToken, OFFLINE_ACCESS, Offline};
 pub use limit::{LimitMetrics, Look};
 pub use logout::{Untold, Visited, began_in, keep_begin};

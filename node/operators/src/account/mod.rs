@@ -38,12 +38,12 @@ use crate::site::{Again, ProvenChange, Site, pending_form, signed_in_request};
 use castor_cluster::tickets::Session;
 use castor_ops::server::Peer;
 use castor_services::factors::{Factor, day_pass_end, is_shown};
-use castor_sso::cas::sites::{ACCOUNT, Entry};
 use castor_sso::factors::kinds;
 use castor_sso::factors::record::FRESH_MS;
 use castor_sso::factors::{Factors, Record};
 use castor_sso::mail::What;
 use castor_sso::sign_in::Sso;
+use castor_sso::sign_in::sites::{ACCOUNT, Entry};
 use castor_web::WebError;
 use castor_web::pages::ErrorKind;
 

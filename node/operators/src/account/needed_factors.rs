@@ -42,7 +42,7 @@ impl SignedInRequest {
             });
         }
         let (snapshot, context) = (sso.services.snapshot(), self.context());
-        let asking = context.asking();
+        let asking = context.access_request();
         for service in snapshot.iter() {
             let mut wanted = service.factors.wanted(&tgt.principal, false);
             if has_duo && wanted.contains(&Factor::Duo) {

@@ -7,10 +7,10 @@ use super::SignedInRequest;
 use castor_authn::Identity;
 use castor_ops::audit::Action;
 use castor_services::factors::is_by_passkey;
-use castor_sso::cas::sites::ACCOUNT;
 use castor_sso::factors::Record;
 use castor_sso::factors::kinds::key::signals;
 use castor_sso::mail::What;
+use castor_sso::sign_in::sites::ACCOUNT;
 use castor_web::form::encode;
 use castor_web::paths::LOGIN;
 

@@ -95,7 +95,7 @@ fn target<'a>(
         Ok((logging, Some(name)))
     } else {
         Err(Box::new(bad(
-            "the name of a logger is ROOT or a target of log lines, such as castor_sso::cas",
+            "the name of a logger is ROOT or a target of log lines, such as castor_cas",
         )))
     }
 }

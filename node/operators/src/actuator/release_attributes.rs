@@ -17,15 +17,15 @@ use super::Actuator;
 use super::input::{ParsedQuery, Said, bad, given};
 use crate::admin::{Actor, refusal};
 use castor_authn::{Credential, Decision};
+use castor_cas::outcome::{AuthenticationFacts, Outcome, Success};
+use castor_cas::response::json::{self, Single};
+use castor_cas::response::{plain, xml};
 use castor_config::clock;
 use castor_ops::audit::{Action, Reason};
 use castor_services::RegisteredService;
 use castor_services::access::{Access, Asking};
 use castor_services::release::Released;
 use castor_services::service_url::ServiceUrl;
-use castor_sso::cas::outcome::{AuthenticationFacts, Outcome, Success};
-use castor_sso::cas::response::json::{self, Single};
-use castor_sso::cas::response::{plain, xml};
 use castor_sso::sign_in::service_ticket::reason_for;
 
 /// The person and the application. Contains a password: do not print it.
@@ -74,7 +74,7 @@ async fn rehearse(actuator: &Actuator, actor: &Actor, wish: &Wish) -> Result<Val
         )));
     };
     let url = ServiceUrl::parse(service).map_err(|error| Box::new(bad(error.to_string())))?;
-    let Some(registered) = actuator.sso.registered(&url) else {
+    let Some(registered) = actuator.sso.services.cas_service(&url) else {
         let says = "no definition covers this service URL; GET registeredServices lists them";
         return Err(Box::new(refusal(StatusCode::NOT_FOUND, says)));
     };

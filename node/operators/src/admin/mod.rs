@@ -59,9 +59,9 @@ use castor_ops::audit::Audit;
 use castor_ops::capacity::Recorder;
 use castor_ops::health::Health;
 use castor_ops::outbound::Outbound;
+use castor_saml_idp::Saml;
 use castor_services::Registry;
 use castor_sso::factors::{Factors, Unreadable};
-use castor_sso::saml::Saml;
 use castor_sso::sign_in::Sso;
 use castor_sso::slo::Slo;
 

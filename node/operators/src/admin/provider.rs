@@ -2,7 +2,7 @@
 
 use castor_api::oidc::OidcAddresses;
 use castor_config::Config;
-use castor_sso::oidc::Issuer;
+use castor_oidc_provider::Issuer;
 use castor_web::paths::{OIDC_AUTHORIZE, OIDC_JWKS, OIDC_LOGOUT, OIDC_TOKEN, OIDC_USERINFO};
 
 /// The same as in the discovery document; `None` if neither `http.public_url` nor `oidc.issuer` is set.

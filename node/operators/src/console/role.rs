@@ -15,8 +15,8 @@ use castor_cluster::tickets::Session;
 use castor_config::{self as config, Operator};
 use castor_ops::server::Peer;
 use castor_services::upstream;
-use castor_sso::cas::sites::{CONSOLE, Entry};
 use castor_sso::sign_in::Sso;
+use castor_sso::sign_in::sites::{CONSOLE, Entry};
 use castor_web::pages::ErrorKind;
 
 /// For a change, the password must have been typed within this time, in milliseconds.

@@ -11,7 +11,7 @@ use castor_cluster::tickets::Offline;
 use castor_ops::audit::masked;
 use castor_services::upstream;
 use castor_services::url::without_session;
-use castor_sso::cas::sites::SCHEME;
+use castor_sso::sign_in::sites::SCHEME;
 use castor_web::form;
 
 pub(super) const PAGE: Page = Page {

@@ -25,8 +25,8 @@ use minijinja::Value;
 
 use castor_cluster::tickets::Session;
 use castor_ops::server::Peer;
-use castor_sso::cas::sites::Entry;
 use castor_sso::sign_in::Sso;
+use castor_sso::sign_in::sites::Entry;
 use look::Look;
 use signed_in_request::{SignedInRequest, UncheckedRequest};
 

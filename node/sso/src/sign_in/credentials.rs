@@ -12,7 +12,7 @@ use castor_services::factors::without_marks;
 use castor_web::pages::AccountState;
 
 /// The result of a check of credentials.
-pub(crate) enum Judged {
+pub enum CredentialResult {
     /// The credentials are right.
     Accepted {
         principal: Principal,
@@ -42,28 +42,28 @@ pub(crate) enum Judged {
 
 impl RequestContext<'_> {
     /// Checks a user name and a password for the application `at`, and records the result.
-    pub(crate) async fn judge_credentials(
+    pub async fn judge_credentials(
         &self,
         username: &str,
         password: &str,
         at: Option<&str>,
-    ) -> Judged {
+    ) -> CredentialResult {
         let typed = Credential::typed(username, password, &self.sso.config.load().authn);
         let credential = match typed {
             Ok(credential) => credential,
-            Err(CredentialError::Missing) => return Judged::Missing,
+            Err(CredentialError::Missing) => return CredentialResult::Missing,
             Err(CredentialError::TooLong | CredentialError::Malformed) => {
                 self.audit(Action::AuthenticationEventTriggered, None, "password");
                 let what = "malformed user name or password";
                 let why = Why::new(Reason::MalformedCredentials, at);
                 self.audit_refusal(Action::AuthenticationFailed, None, what, why);
-                return Judged::Rejected;
+                return CredentialResult::Rejected;
             }
         };
         let username = credential.username();
         let attempt = match self.admitted(username, at).await {
             Ok(attempt) => attempt,
-            Err(throttled) => return Judged::Throttled(throttled),
+            Err(throttled) => return CredentialResult::Throttled(throttled),
         };
         self.audit(Action::AuthenticationEventTriggered, None, "password");
         match self.sso.authn.authenticate(&credential).await {
@@ -81,7 +81,7 @@ impl RequestContext<'_> {
                     what.push_str(&format!(", without attributes of {}", without.join(", ")));
                 }
                 self.audit(Action::AuthenticationSuccess, Some(&principal.id), what);
-                Judged::Accepted {
+                CredentialResult::Accepted {
                     principal,
                     handler,
                     notice,
@@ -92,7 +92,7 @@ impl RequestContext<'_> {
                 // Counts before the answer, so that no client can try again before its failure counts.
                 attempt.failed().await;
                 self.record_refusal(username, rejection, at).await;
-                Judged::Rejected
+                CredentialResult::Rejected
             }
             Decision::Told {
                 rejection,
@@ -105,14 +105,14 @@ impl RequestContext<'_> {
                     attempt.accepted().await;
                 }
                 self.record_refusal(username, rejection, at).await;
-                Judged::Account {
+                CredentialResult::Account {
                     rejection,
                     can_change,
                 }
             }
             Decision::NotNow(cause) => {
                 self.record_not_now(username, at, &cause).await;
-                Judged::NotNow
+                CredentialResult::NotNow
             }
         }
     }

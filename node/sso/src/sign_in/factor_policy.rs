@@ -1,7 +1,7 @@
 //! Who needs a second factor: one answer for every way to a ticket.
 //!
 //! It is asked for where tickets are made, and again where they are validated. Whoever is let off in a network, or as a
-//! program, is let off there only: [`RequestContext::seen_from_here`] forgets it elsewhere.
+//! program, is let off there only: [`RequestContext::principal_for_request`] forgets it elsewhere.
 
 use std::borrow::Cow;
 
@@ -20,7 +20,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 impl RequestContext<'_> {
     /// The factors of which a person lacks one for an application, or for a session without one.
-    pub(crate) fn lacking(
+    pub fn missing_factors(
         &self,
         registered: Option<&RegisteredService>,
         principal: &Principal,
@@ -88,7 +88,7 @@ impl RequestContext<'_> {
     }
 
     /// Whether attributes decide who needs Duo. Nobody knows then whether it is somebody whose attributes are incomplete.
-    pub(crate) fn is_duo_demanded_by_attribute(&self) -> bool {
+    pub fn is_duo_demanded_by_attribute(&self) -> bool {
         let config = self.sso.config.load();
         let mut named = config.factors.demanded_of.iter();
         let selects = |policy: &FactorPolicy| {
@@ -106,13 +106,13 @@ impl RequestContext<'_> {
     }
 
     /// Whether a person has a factor, or a pass for one.
-    pub(crate) fn is_guarded(&self, person: &str) -> bool {
+    pub fn is_guarded(&self, person: &str) -> bool {
         let factors = self.sso.factors.as_ref();
         factors.is_some_and(|factors| factors.guard(person))
     }
 
     /// Notes whether a person who signs in does so where the general rule does not count.
-    pub(crate) fn let_off(&self, principal: &mut Principal) {
+    pub fn let_off(&self, principal: &mut Principal) {
         principal.attributes.retain(|(name, _)| name != BYPASSED);
         let config = self.sso.config.load();
         let factors = &config.factors;
@@ -124,7 +124,7 @@ impl RequestContext<'_> {
 
     /// The person of a session, for a request of their browser or program. An application that validates has another
     /// address, so there the session counts as it is.
-    pub(crate) fn seen_from_here<'p>(&self, principal: &'p Principal) -> Cow<'p, Principal> {
+    pub fn principal_for_request<'p>(&self, principal: &'p Principal) -> Cow<'p, Principal> {
         let config = self.sso.config.load();
         // Duo may be back.
         let lately = self.sso.tickets.now().saturating_sub(FRESH_MS);

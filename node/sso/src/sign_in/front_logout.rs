@@ -29,17 +29,17 @@ const REST: &str = "rest";
 
 /// A place on the way of the browser.
 #[derive(Debug, Clone)]
-pub(crate) struct Stop {
-    pub(crate) url: String,
+pub struct LogoutHop {
+    pub url: String,
     /// Name of the application.
-    pub(crate) name: String,
+    pub name: String,
     /// Fields of the form that the browser posts there. Without any, it is a redirect.
-    pub(crate) form: Vec<(String, String)>,
+    pub form: Vec<(String, String)>,
 }
 
 /// Where the browser stays.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) enum Last {
+pub enum Last {
     /// A redirect leads there.
     Url(String),
     /// At the application that asked for the logout, which gets an answer.
@@ -48,7 +48,7 @@ pub(crate) enum Last {
 
 /// The rest of a round.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Round {
+struct FrontChannelLogout {
     /// Names of the applications that are left, each with the errand there.
     left: Vec<(String, String)>,
     /// Without it, the browser returns to a page that says that the person is signed out.
@@ -69,7 +69,7 @@ struct Round {
 
 impl RequestContext<'_> {
     /// Answers a logout: the browser tells applications, and ends at `last` or on a page of Castor.
-    pub(crate) async fn leave(&self, outcome: Outcome, last: Option<Last>) -> Response {
+    pub async fn leave(&self, outcome: Outcome, last: Option<Last>) -> Response {
         let noted = self.note_signed_out().filter(|_| outcome.had_session());
         let mut response = self.begin_round(outcome, last).await;
         set_cookie(&mut response, noted);
@@ -81,13 +81,13 @@ impl RequestContext<'_> {
         let accepted = self.headers.get(http::header::ACCEPT);
         let is_read = accepted.is_some_and(|kinds| kinds.as_bytes().starts_with(b"text/html"));
         let receipt = std::mem::take(&mut outcome.receipt);
-        let mut round = Round {
+        let mut round = FrontChannelLogout {
             confirmed: receipt.is_given(is_read && last.is_none()).await,
             last,
             partial: outcome.partial,
             untold: outcome.untold,
             upstream: outcome.upstream.clone(),
-            ..Round::default()
+            ..FrontChannelLogout::default()
         };
         for notice in std::mem::take(&mut outcome.front) {
             match notice.errand {
@@ -122,7 +122,7 @@ impl RequestContext<'_> {
 
     /// Goes on when an application has sent the browser back. `is_told` is false if it says that it did not sign the person
     /// out.
-    pub(crate) async fn next_stop(&self, is_told: bool) -> Response {
+    pub async fn next_stop(&self, is_told: bool) -> Response {
         self.go_on(is_told, None).await
     }
 
@@ -143,7 +143,7 @@ impl RequestContext<'_> {
         };
         let properties = state.into_iter().flat_map(|state| state.properties);
         let rest = properties.into_iter().find(|(name, _)| name == REST);
-        match rest.and_then(|(_, rest)| serde_json::from_str::<Round>(&rest).ok()) {
+        match rest.and_then(|(_, rest)| serde_json::from_str::<FrontChannelLogout>(&rest).ok()) {
             Some(mut round) => {
                 if !is_told {
                     round.visited.pop();
@@ -156,7 +156,7 @@ impl RequestContext<'_> {
         }
     }
 
-    async fn go_round(&self, mut round: Round) -> Response {
+    async fn go_round(&self, mut round: FrontChannelLogout) -> Response {
         while !round.left.is_empty() {
             let (name, errand) = round.left.remove(0);
             let Some(stop) = self.stop(&errand, false) else {
@@ -207,22 +207,22 @@ impl RequestContext<'_> {
         response
     }
 
-    fn stop(&self, errand: &str, is_partial: bool) -> Option<Stop> {
+    fn stop(&self, errand: &str, is_partial: bool) -> Option<LogoutHop> {
         let mut protocols = self.sso.protocols.iter();
         let of_application = protocols.find_map(|it| it.stop(self, errand, is_partial));
         of_application.or_else(|| errand_stop(errand))
     }
 
-    fn go_to(&self, stop: Stop) -> Response {
+    fn go_to(&self, stop: LogoutHop) -> Response {
         match stop.form.is_empty() {
             true => self.redirect(&stop.url),
             false => self.post_page(&stop.url, &stop.name, stop.form),
         }
     }
 
-    fn last_stop(&self, round: &Round) -> Option<Stop> {
+    fn last_stop(&self, round: &FrontChannelLogout) -> Option<LogoutHop> {
         match round.last.as_ref()? {
-            Last::Url(url) => Some(Stop {
+            Last::Url(url) => Some(LogoutHop {
                 url: url.clone(),
                 name: String::new(),
                 form: Vec::new(),
@@ -231,7 +231,7 @@ impl RequestContext<'_> {
         }
     }
 
-    async fn keep_round(&self, round: &Round) -> Result<TicketId, TicketError> {
+    async fn keep_round(&self, round: &FrontChannelLogout) -> Result<TicketId, TicketError> {
         let state = Tst {
             subject: "logout".to_owned(),
             properties: vec![(REST.to_owned(), serde_json::json!(round).to_string())],
@@ -240,7 +240,12 @@ impl RequestContext<'_> {
     }
 
     /// A page with links to the applications, which reach some of them.
-    fn without_round(&self, mut outcome: Outcome, round: Round, error: &TicketError) -> Response {
+    fn without_round(
+        &self,
+        mut outcome: Outcome,
+        round: FrontChannelLogout,
+        error: &TicketError,
+    ) -> Response {
         tracing::warn!(%error, "the browser cannot go to the applications one after the other");
         let last = self.last_stop(&round).filter(|stop| stop.form.is_empty());
         for (name, errand) in round.left {

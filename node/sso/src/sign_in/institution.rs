@@ -17,7 +17,7 @@ const MEDIA_TYPE: HeaderValue = HeaderValue::from_static("application/samlmetada
 
 impl RequestContext<'_> {
     /// Answers with metadata, unless the client has this text already.
-    pub(crate) fn saml_metadata(&self, text: Vec<u8>) -> Response {
+    pub fn saml_metadata(&self, text: Vec<u8>) -> Response {
         let tag = format!("\"{}\"", blake3::hash(&text).to_hex());
         let mut response = Response::new(Body::empty());
         if knows(self.headers, &tag) {
@@ -37,7 +37,7 @@ impl RequestContext<'_> {
 }
 
 /// What the settings say about the institution.
-pub(crate) fn institution(config: &Config) -> IdentityProvider {
+pub fn institution(config: &Config) -> IdentityProvider {
     let own = &config.federation;
     let texts = |texts: &Option<Translated>| texts.as_ref().map(|texts| texts.0.clone());
     let title = || Texts::from([("en".to_owned(), config.web.title.clone())]);

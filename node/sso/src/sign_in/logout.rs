@@ -22,32 +22,32 @@ use castor_web::paths::LOGOUT;
 use castor_web::proof;
 
 /// Parameter whose value the cookie of an older browser confirms ([`proof`]).
-pub(crate) const PROOF: &str = "execution";
+pub const PROOF: &str = "execution";
 /// Parameter with the application that wants the logout, sealed.
 const ASKED_BY: &str = "asked_by";
 const CONTEXT: &[u8] = b"logout question";
 
 /// The result of signing out.
 #[derive(Default)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     had_session: bool,
     /// Some nodes do not know yet that the session has ended.
     pub(crate) partial: bool,
     /// There are applications that nobody can tell.
-    pub(crate) untold: bool,
+    pub untold: bool,
     pub(crate) receipt: Receipt,
     /// Every application has confirmed the logout.
     pub(crate) confirmed: bool,
-    pub(crate) front: Vec<FrontNotice>,
+    pub front: Vec<FrontNotice>,
     /// Names of applications where the browser has been to sign out.
-    pub(crate) visited: Vec<String>,
+    pub visited: Vec<String>,
     /// The session of the person at their provider.
-    pub(crate) upstream: Option<ProviderSession>,
+    pub upstream: Option<ProviderSession>,
 }
 
 impl Outcome {
     /// A session has ended, and the browser has been to these applications.
-    pub(crate) fn ended(partial: bool, visited: Vec<String>) -> Self {
+    pub fn ended(partial: bool, visited: Vec<String>) -> Self {
         Self {
             had_session: true,
             partial,
@@ -57,14 +57,14 @@ impl Outcome {
     }
 
     /// Whether there was a session.
-    pub(crate) fn had_session(&self) -> bool {
+    pub fn had_session(&self) -> bool {
         self.had_session
     }
 }
 
 /// The client that signs out. Only a browser can carry front-channel logout requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub enum Way {
     Browser,
     /// A browser that comes from the person's provider, where it has signed out.
     FromProvider,
@@ -75,7 +75,7 @@ pub(crate) enum Way {
 
 impl RequestContext<'_> {
     /// Signs the browser out, tells the applications, and goes on to the last stop.
-    pub(crate) async fn sign_out(&self, asked_by: Option<String>, last: Option<Last>) -> Response {
+    pub async fn sign_out(&self, asked_by: Option<String>, last: Option<Last>) -> Response {
         let presented = self.presented();
         // Only a node that has the session knows its user and its services.
         if self.retry() == Retry::ByProxy
@@ -105,7 +105,7 @@ impl RequestContext<'_> {
     }
 
     /// Ends the session and sends its logout requests, except to the application that asked for it.
-    pub(crate) async fn end(
+    pub async fn end(
         &self,
         presented: &Presented,
         way: Way,
@@ -161,7 +161,7 @@ impl RequestContext<'_> {
     }
 
     /// The end of a session by this request, without its applications.
-    pub(crate) fn session_end(&self, id: &TicketId, reason: Reason) -> SessionEnd {
+    pub fn session_end(&self, id: &TicketId, reason: Reason) -> SessionEnd {
         SessionEnd {
             key: id.key(),
             masked: id.masked(),
@@ -180,11 +180,7 @@ impl RequestContext<'_> {
 
     /// The page that asks whether somebody wants to sign out. Its form goes to `/logout` with the parameters of `query`, and
     /// may lead to `next`.
-    pub(crate) fn ask_whether_to_sign_out(
-        &self,
-        query: Option<&str>,
-        next: Option<String>,
-    ) -> Response {
+    pub fn ask_whether_to_sign_out(&self, query: Option<&str>, next: Option<String>) -> Response {
         let (proof, cookie) = self.new_proof().unzip();
         let asked = query.unwrap_or_default().split('&');
         let asked = asked.filter(|pair| !pair.is_empty() && pair.split('=').next() != Some(PROOF));
@@ -217,7 +213,7 @@ impl RequestContext<'_> {
 
     /// The same page for a logout that an application wants, but has not proven to want. After a "yes", the browser ends at
     /// `last`, and all applications are told but `application`.
-    pub(crate) fn ask_for_application(
+    pub fn ask_for_application(
         &self,
         application: Option<&str>,
         last: Option<Last>,
@@ -232,7 +228,7 @@ impl RequestContext<'_> {
     }
 
     /// The application that [asked](Self::ask_for_application), and where the browser ends.
-    pub(crate) fn asked_by(&self, query: Option<&str>) -> Option<(String, Option<Last>)> {
+    pub fn asked_by(&self, query: Option<&str>) -> Option<(String, Option<Last>)> {
         let mut pairs = query?.split('&');
         let sealed = pairs.find_map(|pair| pair.strip_prefix(ASKED_BY)?.strip_prefix('='))?;
         let sealed = SealedValue::from_text(sealed).ok()?;

@@ -14,22 +14,24 @@
 //! | `factor_mail` | tells people by mail what a request has done to their second factors |
 //! | `front_logout` | takes the browser to the applications that only it can tell |
 //! | `institution` | what SAML metadata says about the institution |
+//! | [`sites`] | the console and the account page as services |
 //! | [`assets`] | style sheets and pictures of the pages |
 
 pub mod assets;
-pub(crate) mod credentials;
+pub mod credentials;
 mod factor_mail;
 pub(crate) mod factor_policy;
-pub(crate) mod front_logout;
+pub mod front_logout;
 pub mod hand_back;
-pub(crate) mod institution;
+pub mod institution;
 pub mod login;
-pub(crate) mod logout;
-pub(crate) mod refused_factor;
+pub mod logout;
+pub mod refused_factor;
 pub mod request;
 pub mod service_ticket;
-pub(crate) mod sessions;
-pub(crate) mod target;
+pub mod sessions;
+pub mod sites;
+pub mod target;
 pub mod under_way;
 
 use std::sync::Arc;
@@ -60,11 +62,11 @@ use target::Protocol;
 use under_way::UnderWay;
 
 /// What nodes tell each other that let people sign in with OpenID Connect.
-pub(crate) const OPENID_CONNECT: &str = "openid-connect";
+pub const OPENID_CONNECT: &str = "openid-connect";
 /// The same of a node that gives tokens to applications themselves and to devices.
-pub(crate) const OTHER_GRANTS: &str = "oauth-grants";
+pub const OTHER_GRANTS: &str = "oauth-grants";
 /// The same of a node that goes on with a logout that was posted to another one.
-pub(crate) const POSTED_LOGOUT: &str = "posted-logout";
+pub const POSTED_LOGOUT: &str = "posted-logout";
 
 /// How long a sign-in waits until the node is ready. A node that was suspended, or has just started, needs some hundred
 /// milliseconds.
@@ -197,7 +199,7 @@ impl Sso {
 
     /// Adds a protocol by which applications use the login page. The first that knows a request answers it.
     #[must_use]
-    pub(crate) fn with_protocol(mut self, protocol: impl Protocol + 'static) -> Self {
+    pub fn with_protocol(mut self, protocol: impl Protocol + 'static) -> Self {
         self.protocols.push(Box::new(protocol));
         self
     }
@@ -215,7 +217,7 @@ impl Sso {
     }
 
     /// Makes the cookies of the pages.
-    pub(crate) fn cookies(&self) -> CookieJar {
+    pub fn cookies(&self) -> CookieJar {
         let config = self.config.load();
         CookieJar::new(config.http.prefix.of_cookies(), config.web.cookie.same_site)
     }
@@ -237,7 +239,7 @@ impl Sso {
     }
 
     /// Whether the node answers requests that belong to an earlier sign-in. A draining node still does.
-    pub(crate) fn serves(&self) -> bool {
+    pub fn serves(&self) -> bool {
         matches!(
             self.tickets.readiness(),
             Readiness::Ready | Readiness::Draining
@@ -253,7 +255,7 @@ impl Sso {
     }
 
     /// Whether people can start a sign-in here.
-    pub(crate) fn receives(&self) -> bool {
+    pub fn receives(&self) -> bool {
         self.tickets.readiness() == Readiness::Ready
     }
 

@@ -72,12 +72,7 @@ pub(crate) fn reason(failure: FactorFailure) -> Reason {
 }
 
 /// The same for a code that a program has sent.
-pub(crate) fn reason_for_program(
-    factors: &Factors,
-    record: &Record,
-    text: &str,
-    shown: Shown,
-) -> Reason {
+pub fn reason_for_program(factors: &Factors, record: &Record, text: &str, shown: Shown) -> Reason {
     let typed = ShownFactor {
         text,
         factor: Factor::Code,

@@ -12,6 +12,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request};
+use jiff::Timestamp;
 use tokio::runtime::Handle;
 use tracing::Instrument as _;
 
@@ -249,7 +250,7 @@ fn is_form(sso: &Sso, method: &Method, endpoint: &str) -> bool {
 }
 
 /// Adds the masked id of the ticket to the log lines of this request.
-pub(crate) fn log_ticket(masked: &str) {
+pub fn log_ticket(masked: &str) {
     tracing::Span::current().record("ticket", masked);
 }
 
@@ -274,7 +275,7 @@ impl Drop for Finish {
 
 /// A request, as endpoints receive it.
 pub struct HttpRequest {
-    pub(crate) sso: Arc<Sso>,
+    pub sso: Arc<Sso>,
     pub client: ClientInfo,
     pub head: request::Parts,
     body: Body,
@@ -315,11 +316,11 @@ impl HttpRequest {
     }
 
     /// The parsed query.
-    pub(crate) fn query(&self) -> Result<Form, FormError> {
+    pub fn query(&self) -> Result<Form, FormError> {
         Form::parse(self.raw_query())
     }
 
-    pub(crate) fn raw_query(&self) -> &[u8] {
+    pub fn raw_query(&self) -> &[u8] {
         self.head.uri.query().unwrap_or_default().as_bytes()
     }
 
@@ -353,7 +354,7 @@ impl RequestContext<'_> {
     }
 
     /// A page.
-    pub(crate) fn page(&self, status: StatusCode, page: &Page, needs: &Needs) -> Response {
+    pub fn page(&self, status: StatusCode, page: &Page, needs: &Needs) -> Response {
         let html = self.sso.web.look().render(page, &self.languages());
         let mut response = Response::new(Body::from(html));
         *response.status_mut() = status;
@@ -377,7 +378,7 @@ impl RequestContext<'_> {
     }
 
     /// An error page with another status.
-    pub(crate) fn error_as(&self, status: StatusCode, kind: ErrorKind) -> Response {
+    pub fn error_as(&self, status: StatusCode, kind: ErrorKind) -> Response {
         let page = Page::Error {
             kind,
             reference: Some(self.refer()),
@@ -394,12 +395,7 @@ impl RequestContext<'_> {
     }
 
     /// A page whose form goes to an application by itself, or by a button where there is no script.
-    pub(crate) fn post_page(
-        &self,
-        to: &str,
-        service: &str,
-        fields: Vec<(String, String)>,
-    ) -> Response {
+    pub fn post_page(&self, to: &str, service: &str, fields: Vec<(String, String)>) -> Response {
         let needs = Needs {
             leads_to: Some(to.to_owned()),
             script: true,
@@ -459,12 +455,17 @@ impl RequestContext<'_> {
     }
 
     /// The facts about the request that access rules use.
-    pub fn asking(&self) -> Asking<'_> {
+    pub fn access_request(&self) -> Asking<'_> {
         Asking {
             now: self.sso.tickets.date_now(),
             address: self.client.client.address,
             headers: self.headers,
         }
+    }
+
+    /// The present date and time.
+    pub fn date(&self) -> Timestamp {
+        clock::timestamp(self.sso.tickets.date_now())
     }
 
     /// Records an event.
@@ -473,7 +474,7 @@ impl RequestContext<'_> {
     }
 
     /// Records a refusal, so that the support desk can find out why.
-    pub(crate) fn audit_refusal(
+    pub fn audit_refusal(
         &self,
         action: Action,
         who: Option<&str>,
@@ -486,7 +487,7 @@ impl RequestContext<'_> {
     }
 
     /// Records a response to a SAML application, with the reasons for its attributes.
-    pub(crate) fn audit_release(
+    pub fn audit_release(
         &self,
         who: &str,
         entity_id: &str,
@@ -522,7 +523,7 @@ impl RequestContext<'_> {
 }
 
 /// Sets `Retry-After`, in seconds.
-pub(crate) fn set_retry_after(response: &mut Response, seconds: u64) {
+pub fn set_retry_after(response: &mut Response, seconds: u64) {
     response
         .headers_mut()
         .insert(header::RETRY_AFTER, HeaderValue::from(seconds));

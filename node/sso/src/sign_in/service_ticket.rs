@@ -10,7 +10,7 @@ use castor_services::access::Access;
 
 /// Why no ticket was granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NotGranted {
+pub enum NotGranted {
     /// The person may not use the application.
     Access,
     /// The ticket could not be created.
@@ -19,14 +19,14 @@ pub(crate) enum NotGranted {
 
 /// The application that gets a ticket, and what it calls itself.
 #[derive(Clone, Copy)]
-pub(crate) struct Destination<'a> {
-    pub(crate) address: &'a str,
-    pub(crate) registered: &'a RegisteredService,
+pub struct Destination<'a> {
+    pub address: &'a str,
+    pub registered: &'a RegisteredService,
 }
 
 impl Destination<'_> {
     /// The content of a ticket for this application.
-    pub(crate) fn service(&self, from_new_login: bool) -> St {
+    pub fn service(&self, from_new_login: bool) -> St {
         St {
             service: self.address.to_owned(),
             registered_service: self.registered.id,
@@ -36,19 +36,19 @@ impl Destination<'_> {
 }
 
 /// A request for a ticket: the session and the application.
-pub(crate) struct Wish<'a> {
-    pub(crate) to: Destination<'a>,
-    pub(crate) session: &'a Session,
+pub struct ServiceTicketRequest<'a> {
+    pub to: Destination<'a>,
+    pub session: &'a Session,
     /// The person presented credentials for this very ticket.
-    pub(crate) from_new_login: bool,
+    pub from_new_login: bool,
 }
 
 impl RequestContext<'_> {
     /// Grants a service ticket, and records the result.
-    pub(crate) async fn grant(&self, wish: &Wish<'_>) -> Result<TicketId, NotGranted> {
-        let Wish { to, session, .. } = *wish;
+    pub async fn grant(&self, wish: &ServiceTicketRequest<'_>) -> Result<TicketId, NotGranted> {
+        let ServiceTicketRequest { to, session, .. } = *wish;
         let who = session.tgt.principal.id.as_str();
-        let principal = self.seen_from_here(&session.tgt.principal);
+        let principal = self.principal_for_request(&session.tgt.principal);
         let admitted = self.admit(to, &principal, &session.tgt.handler);
         admitted.map_err(|_| NotGranted::Access)?;
         let look = Look::BeforeUse;
@@ -64,7 +64,7 @@ impl RequestContext<'_> {
     }
 
     /// Refuses a person who may not use an application, and records it.
-    pub(crate) fn admit(
+    pub fn admit(
         &self,
         to: Destination<'_>,
         principal: &Principal,
@@ -80,14 +80,14 @@ impl RequestContext<'_> {
     }
 
     /// Whether this user may use an application with this request.
-    pub(crate) fn access(
+    pub fn access(
         &self,
         registered: &RegisteredService,
         principal: &Principal,
         handler: &str,
     ) -> Access {
-        match registered.access(principal, handler, &self.asking()) {
-            Access::Granted if !self.lacking(Some(registered), principal).is_empty() => {
+        match registered.access(principal, handler, &self.access_request()) {
+            Access::Granted if !self.missing_factors(Some(registered), principal).is_empty() => {
                 Access::Factor
             }
             access => access,
@@ -95,7 +95,7 @@ impl RequestContext<'_> {
     }
 
     /// Records the ticket, or why there is none.
-    pub(crate) fn granted(
+    pub fn granted(
         &self,
         to: Destination<'_>,
         who: &str,

@@ -12,10 +12,10 @@ use castor_services::access::Access;
 use castor_services::factors::day_pass_end;
 
 /// A new session.
-pub(crate) struct Begun {
-    pub(crate) session: Session,
+pub struct Begun {
+    pub session: Session,
     /// Its first service ticket, if the person signed in for an application.
-    pub(crate) ticket: Option<Result<TicketId, NotGranted>>,
+    pub ticket: Option<Result<TicketId, NotGranted>>,
 }
 
 /// Ends sessions, and goes on after the client of the request has disconnected.
@@ -28,7 +28,7 @@ struct Ender {
 impl RequestContext<'_> {
     /// Starts a session and records the result. The session replaces `replaces`, which the caller ends. If the person may
     /// use the application `at`, a service ticket for it is created together with the session.
-    pub(crate) async fn begin(
+    pub async fn begin(
         &self,
         mut start: SessionStart,
         replaces: Option<&Session>,

@@ -10,7 +10,7 @@ use axum::response::Response;
 use castor_proto::ids::WallMs;
 use castor_proto::ticket::{Principal, TicketId};
 
-use super::front_logout::Stop;
+use super::front_logout::LogoutHop;
 use super::request::RequestContext;
 use super::service_ticket::Destination;
 use crate::consents::Disclosure;
@@ -22,7 +22,7 @@ use castor_web::form::FormError;
 use castor_web::pages::ServiceInfo;
 
 /// A protocol by which applications send people to the login page.
-pub(crate) trait Protocol: Debug + Send + Sync {
+pub trait Protocol: Debug + Send + Sync {
     /// The application that the parameters of a login request name; `None` if they are those of another protocol.
     fn target(
         &self,
@@ -42,13 +42,13 @@ pub(crate) trait Protocol: Debug + Send + Sync {
         _context: &RequestContext<'_>,
         _errand: &str,
         _is_partial: bool,
-    ) -> Option<Stop> {
+    ) -> Option<LogoutHop> {
         None
     }
 }
 
 /// Takes a browser from the login page to an application.
-pub(crate) trait Onward: Debug + Send + Sync {
+pub trait Onward: Debug + Send + Sync {
     /// Goes to the application with the ticket that was granted for it.
     fn send(&self, context: &RequestContext<'_>, granted: &Granted<'_>) -> Response;
 
@@ -84,7 +84,7 @@ pub(crate) trait Onward: Debug + Send + Sync {
 
 /// Why the browser goes back to an application without a ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NoTicket {
+pub enum NoTicket {
     /// The application asked that no page is shown, but one would be necessary.
     Page,
     /// The same, and the page would ask what the application may learn.
@@ -97,29 +97,29 @@ pub(crate) enum NoTicket {
 
 /// An application that a person wants to use.
 #[derive(Debug, Clone)]
-pub(crate) struct Target {
+pub struct Target {
     /// What the application calls itself, such as its service URL. Tickets are issued for it.
-    pub(crate) address: String,
+    pub address: String,
     /// Its definition.
-    pub(crate) registered: Arc<RegisteredService>,
+    pub registered: Arc<RegisteredService>,
     /// Where the browser goes after the sign-in, which the security policy of the page has to allow.
-    pub(crate) leads_to: Option<String>,
+    pub leads_to: Option<String>,
     /// Whether the application requires fresh credentials, whatever the rest of the request says.
-    pub(crate) renew: bool,
+    pub renew: bool,
     /// The way there.
-    pub(crate) onward: Arc<dyn Onward>,
+    pub onward: Arc<dyn Onward>,
 }
 
 /// A ticket for an application, and its session.
-pub(crate) struct Granted<'a> {
-    pub(crate) target: &'a Target,
-    pub(crate) session: &'a Session,
-    pub(crate) ticket: &'a TicketId,
+pub struct Granted<'a> {
+    pub target: &'a Target,
+    pub session: &'a Session,
+    pub ticket: &'a TicketId,
 }
 
 /// Why a login request is refused.
 #[derive(Debug)]
-pub(crate) enum LoginRefusal {
+pub enum LoginRefusal {
     /// The request is malformed; the text says how.
     Malformed(String),
     /// The application is not registered, or is closed now.
@@ -139,7 +139,7 @@ impl From<FormError> for LoginRefusal {
 }
 
 impl Target {
-    pub(crate) fn destination(&self) -> Destination<'_> {
+    pub fn destination(&self) -> Destination<'_> {
         Destination {
             address: &self.address,
             registered: &self.registered,
@@ -155,7 +155,7 @@ impl RequestContext<'_> {
     }
 
     /// Records that no definition covers an application.
-    pub(crate) fn not_registered(&self, address: &str) -> LoginRefusal {
+    pub fn not_registered(&self, address: &str) -> LoginRefusal {
         self.audit_refusal(
             Action::ServiceAccessEnforcementTriggered,
             None,

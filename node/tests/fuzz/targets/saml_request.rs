@@ -1,6 +1,6 @@
 //! The SOAP request of a SAML 1.1 validation.
 
-use castor_sso::cas::saml_request::{REQUEST_MAX, read};
+use castor_cas::saml_request::{REQUEST_MAX, read};
 
 /// The bytes of a body.
 pub fn saml_request(bytes: &[u8]) {

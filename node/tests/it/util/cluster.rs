@@ -15,14 +15,14 @@ use castor_config::{Settings, Shared};
 use castor_documents::Id;
 use castor_node::app::assembly::Assembly;
 use castor_node::app::replica;
+use castor_oidc_provider::Oidc;
 use castor_ops::metrics::Metrics;
 use castor_preflight::Checked;
 use castor_proto::ids::{Member, NodeName};
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::{self, Handle, NetEvent, Parts, Readiness};
 use castor_replication::engine::{GossipMember, Quorum, Tuning};
-use castor_sso::oidc::Oidc;
-use castor_sso::saml::Saml;
+use castor_saml_idp::Saml;
 use castor_sso::sign_in::Sso;
 use tokio::sync::mpsc;
 

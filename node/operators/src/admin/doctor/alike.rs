@@ -71,7 +71,7 @@ impl Alike {
     }
 
     /// The settings that are empty on some nodes and not on others. `here` is this node's name.
-    pub(super) fn lacking(
+    pub(super) fn missing_factors(
         &self,
         here: &str,
         version: &str,
@@ -461,11 +461,11 @@ mod tests {
             with: vec!["cas1".to_owned(), "cas2".to_owned()],
         };
         assert_eq!(
-            new.lacking("cas4", "1", &BTreeMap::from(others)),
+            new.missing_factors("cas4", "1", &BTreeMap::from(others)),
             [expected]
         );
         let other = BTreeMap::from([("cas1".to_owned(), node(&directory("two")).exact("1"))]);
-        assert_eq!(old.lacking("cas4", "1", &other), []);
+        assert_eq!(old.missing_factors("cas4", "1", &other), []);
     }
 
     #[test]
@@ -500,7 +500,10 @@ mod tests {
             without: vec!["cas2".to_owned()],
             with: vec!["cas1".to_owned()],
         };
-        assert_eq!(node(&[table]).lacking("cas1", "1", &others), [expected]);
+        assert_eq!(
+            node(&[table]).missing_factors("cas1", "1", &others),
+            [expected]
+        );
         let other = node(&[&table.replace("a:", "b:")]).exact("1");
         let differing = (What::Settings, vec![UPSTREAM.to_owned()]);
         assert_eq!(node(&[table]).exact("1").differences(&other), [differing]);

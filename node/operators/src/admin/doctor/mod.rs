@@ -326,7 +326,7 @@ impl Doctor {
         let config = self.live.load();
         Picture {
             differences: alike.compare(&own, &nodes, &answered),
-            lacking: alike.lacking(self.handle.node().as_str(), VERSION, &answered),
+            lacking: alike.missing_factors(self.handle.node().as_str(), VERSION, &answered),
             hidden: {
                 let answered = answered.into_iter();
                 let others = answered.map(|(node, exact)| (node, exact.hidden));

@@ -12,7 +12,7 @@ use super::factor::Proof;
 use super::let_in::{Authenticated, PageBefore, Wishes};
 use super::passkey::Signed;
 use super::password::NewPasswordForm;
-use crate::sign_in::credentials::{Judged, state_of};
+use crate::sign_in::credentials::{CredentialResult, state_of};
 use crate::sign_in::request::{HttpRequest, RequestContext, set_retry_after};
 use crate::sign_in::target::LoginRefusal;
 use castor_authn::Throttled;
@@ -263,7 +263,7 @@ impl RequestContext<'_> {
         }
         let at = asked.address();
         match self.judge_credentials(username, password, at).await {
-            Judged::Accepted {
+            CredentialResult::Accepted {
                 principal,
                 handler,
                 notice,
@@ -276,26 +276,28 @@ impl RequestContext<'_> {
                 };
                 self.signed_in(asked, known).await
             }
-            Judged::Rejected => self.form(asked, Some(Failure::Credentials), username.trim()),
-            Judged::Account {
+            CredentialResult::Rejected => {
+                self.form(asked, Some(Failure::Credentials), username.trim())
+            }
+            CredentialResult::Account {
                 rejection,
                 can_change: true,
             } => {
                 let why = (Some(state_of(rejection)), None);
                 self.new_password_form(asked, username.trim(), wishes, why)
             }
-            Judged::Account { rejection, .. } => {
+            CredentialResult::Account { rejection, .. } => {
                 let failure = Failure::Account(state_of(rejection));
                 self.form(asked, Some(failure), username.trim())
             }
-            Judged::Missing => self.form(asked, Some(Failure::Missing), username),
-            Judged::Throttled(Throttled { seconds, .. }) => {
+            CredentialResult::Missing => self.form(asked, Some(Failure::Missing), username),
+            CredentialResult::Throttled(Throttled { seconds, .. }) => {
                 let failure = Failure::Throttled { seconds };
                 let mut response = self.form(asked, Some(failure), username.trim());
                 set_retry_after(&mut response, seconds);
                 response
             }
-            Judged::NotNow => self.error(ErrorKind::Busy),
+            CredentialResult::NotNow => self.error(ErrorKind::Busy),
         }
     }
 }

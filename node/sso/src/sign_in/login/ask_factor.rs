@@ -121,7 +121,7 @@ impl RequestContext<'_> {
             return None;
         }
         Some(Authenticated {
-            principal: self.seen_from_here(&tgt.principal).into_owned(),
+            principal: self.principal_for_request(&tgt.principal).into_owned(),
             handler: self.sso.authn.handler(&tgt.handler)?,
             wishes: Wishes {
                 remember_me: tgt.remember_me,
@@ -218,7 +218,7 @@ impl RequestContext<'_> {
     fn can_wait(&self, asked: &LoginRequest, half: &Half) -> bool {
         let target = asked.target.as_ref();
         let person = half.principal();
-        let lacking = || self.lacking(target.map(|target| &*target.registered), &person);
+        let lacking = || self.missing_factors(target.map(|target| &*target.registered), &person);
         half.steps_up && half.setup.is_some() && lacking().is_empty()
     }
 

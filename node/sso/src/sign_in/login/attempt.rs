@@ -175,7 +175,7 @@ impl RequestContext<'_> {
     }
 
     /// Removes what binds attempts to this browser, since the user leaves it.
-    pub(crate) fn forget_attempts(&self) -> Option<HeaderValue> {
+    pub fn forget_attempts(&self) -> Option<HeaderValue> {
         let mut sent = cookies::values(self.headers, ATTEMPT_COOKIE);
         sent.next().and_then(|_| attempt_cookie(""))
     }

@@ -212,7 +212,7 @@ impl RequestContext<'_> {
     /// one for another application, and anybody can narrow a demand to Duo with `authn_method`, so neither is believed.
     fn is_excusable(&self, waiting: &Waiting<'_>) -> bool {
         let registered = waiting.asked.definition_in_force();
-        let lacking = self.lacking(registered, &waiting.half.principal());
+        let lacking = self.missing_factors(registered, &waiting.half.principal());
         let has_other = self.client.authn_method.is_some() || waiting.record.can_meet(&lacking);
         self.opens_without_duo(registered)
             && lacking.contains(&Factor::Duo)

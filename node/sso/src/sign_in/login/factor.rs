@@ -162,7 +162,7 @@ impl RequestContext<'_> {
                 && is_shown(person)
                 && registered.is_none_or(|registered| self.is_enough(&session, registered))
                 && self
-                    .lacking(registered, &self.seen_from_here(person))
+                    .missing_factors(registered, &self.principal_for_request(person))
                     .is_empty()
         })
     }

@@ -5,13 +5,17 @@ use castor_proto::ticket::TicketId;
 
 use super::LoginRequest;
 use crate::sign_in::request::{RequestContext, set_cookie};
-use crate::sign_in::service_ticket::{NotGranted, Wish};
+use crate::sign_in::service_ticket::{NotGranted, ServiceTicketRequest};
 use crate::sign_in::target::{Granted, NoTicket, Target};
 use castor_cluster::tickets::{Session, TicketError};
 use castor_web::pages::ErrorKind;
 
-fn wish<'a>(target: &'a Target, session: &'a Session, from_new_login: bool) -> Wish<'a> {
-    Wish {
+fn wish<'a>(
+    target: &'a Target,
+    session: &'a Session,
+    from_new_login: bool,
+) -> ServiceTicketRequest<'a> {
+    ServiceTicketRequest {
         to: target.destination(),
         session,
         from_new_login,

@@ -16,7 +16,7 @@ mod owner;
 pub(super) mod passkey;
 mod password;
 pub mod upstream;
-pub(crate) mod warn;
+pub mod warn;
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ const SIGNED_IN: &str = "signed_in";
 
 /// The checked parameters of a login request.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LoginRequest {
+pub struct LoginRequest {
     /// The parameters as received, for the sealed state and the address of the form.
     flow: FlowState,
     gateway: bool,
@@ -118,11 +118,7 @@ fn service_of(form: &Form) -> Result<(Option<String>, bool), FormError> {
 
 impl RequestContext<'_> {
     /// Finds the application. `gateway` needs an application, and `renew` overrides it.
-    pub(crate) fn asked(
-        &self,
-        mut flow: FlowState,
-        gateway: bool,
-    ) -> Result<LoginRequest, LoginRefusal> {
+    pub fn asked(&self, mut flow: FlowState, gateway: bool) -> Result<LoginRequest, LoginRefusal> {
         let mut protocols = self.sso.protocols.iter();
         let Some(found) = protocols.find_map(|protocol| protocol.target(self, &flow)) else {
             return Ok(LoginRequest {
@@ -140,7 +136,7 @@ impl RequestContext<'_> {
             registered,
             ..
         } = &target;
-        if !registered.is_open(&self.asking()) {
+        if !registered.is_open(&self.access_request()) {
             let closed = format!("closed: {address}");
             let why = Why::new(Reason::Closed, Some(address));
             self.audit_refusal(Action::ServiceAccessEnforcementTriggered, None, closed, why);
@@ -158,7 +154,7 @@ impl RequestContext<'_> {
         })
     }
 
-    pub(crate) fn refuse(&self, refused: &LoginRefusal) -> Response {
+    pub fn refuse(&self, refused: &LoginRefusal) -> Response {
         match refused {
             LoginRefusal::Malformed(why) => {
                 // The log does not get the value, because it can be anything.
@@ -199,7 +195,7 @@ impl RequestContext<'_> {
     }
 
     /// Answers with the session of the browser's cookie, if it has one.
-    pub(crate) async fn by_cookie(&self, asked: &LoginRequest, consent: Consent) -> Response {
+    pub async fn by_cookie(&self, asked: &LoginRequest, consent: Consent) -> Response {
         let presented = self.presented();
         let (found, remove_cookie) = match self.find_session(&presented).await {
             Some(Found::Live(session)) => (Some(*session), false),
@@ -252,9 +248,9 @@ impl RequestContext<'_> {
             Some(target)
                 if is_unclear
                     || !self
-                        .lacking(
+                        .missing_factors(
                             Some(&target.registered),
-                            &self.seen_from_here(&session.tgt.principal),
+                            &self.principal_for_request(&session.tgt.principal),
                         )
                         .is_empty() =>
             {
@@ -301,7 +297,7 @@ impl RequestContext<'_> {
     }
 
     /// Whether a session satisfies an application, or the application requires fresh credentials.
-    pub(crate) fn is_enough(&self, session: &Session, registered: &RegisteredService) -> bool {
+    pub fn is_enough(&self, session: &Session, registered: &RegisteredService) -> bool {
         let facts = SessionFacts {
             principal: &session.tgt.principal,
             authenticated_at: castor_services::upstream::proved_at(&session.tgt),
@@ -486,7 +482,7 @@ fn action(flow: &FlowState, client: &ClientInfo) -> String {
 }
 
 /// What people see about an application.
-pub(crate) fn service_info(registered: &RegisteredService) -> ServiceInfo {
+pub fn service_info(registered: &RegisteredService) -> ServiceInfo {
     let logo = registered.logo.as_ref().filter(|logo| {
         // A picture must come over HTTPS or from Castor itself.
         logo.starts_with("https://") || logo.starts_with('/')

@@ -19,7 +19,7 @@ use castor_web::paths::ACCOUNT;
 
 impl RequestContext<'_> {
     /// Whether the factors under the name of somebody are theirs.
-    pub(crate) async fn whose(&self, person: &str, handler: &str) -> Whose {
+    pub async fn whose(&self, person: &str, handler: &str) -> Whose {
         let Some(factors) = &self.sso.factors else {
             return Whose::Own;
         };
@@ -75,9 +75,9 @@ impl RequestContext<'_> {
                 }
                 let mut for_all = registered.clone();
                 for_all.factors.of_owners = false;
-                self.lacking(Some(&for_all), principal)
+                self.missing_factors(Some(&for_all), principal)
             }
-            _ => self.lacking(registered, principal),
+            _ => self.missing_factors(registered, principal),
         }
     }
 

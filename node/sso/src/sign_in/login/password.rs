@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 
 use super::LoginRequest;
 use super::let_in::{Authenticated, Wishes};
-use crate::sign_in::credentials::Judged;
+use crate::sign_in::credentials::CredentialResult;
 use crate::sign_in::request::{RequestContext, set_cookie, set_retry_after};
 use castor_authn::{NewPassword, Throttled, Weakness};
 use castor_web::cookies;
@@ -108,13 +108,13 @@ impl RequestContext<'_> {
         let judged = self.judge_credentials(username, &wanted.new, at).await;
         if let Some(factors) = &self.sso.factors {
             let who = match &judged {
-                Judged::Accepted { principal, .. } => &principal.id,
+                CredentialResult::Accepted { principal, .. } => &principal.id,
                 _ => username,
             };
             factors.forget_browsers(who).await;
         }
         match judged {
-            Judged::Accepted {
+            CredentialResult::Accepted {
                 principal,
                 handler,
                 is_incomplete,
@@ -127,11 +127,11 @@ impl RequestContext<'_> {
                 self.signed_in(asked, known).await
             }
             // Another server of the directory may not have the new password yet.
-            Judged::Rejected
-            | Judged::Account { .. }
-            | Judged::Missing
-            | Judged::Throttled(_)
-            | Judged::NotNow => self.form(asked, Some(Failure::Changed), username),
+            CredentialResult::Rejected
+            | CredentialResult::Account { .. }
+            | CredentialResult::Missing
+            | CredentialResult::Throttled(_)
+            | CredentialResult::NotNow => self.form(asked, Some(Failure::Changed), username),
         }
     }
 }

@@ -28,7 +28,7 @@ use castor_web::pages::{ConsentPage, ErrorKind, Failure, Page, WarnPage};
 
 /// Whether the user has agreed to go on to an application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Consent {
+pub enum Consent {
     /// The user has not been asked yet.
     NotAsked,
     /// The user agreed on Castor's page, which showed what has this digest, if anything.
@@ -69,7 +69,9 @@ impl RequestContext<'_> {
     ) -> Option<Question> {
         let tgt = &session.tgt;
         let registered = &target.registered;
-        if registered.access(&tgt.principal, &tgt.handler, &self.asking()) != Access::Granted {
+        if registered.access(&tgt.principal, &tgt.handler, &self.access_request())
+            != Access::Granted
+        {
             return None;
         }
         let disclosed = self.not_allowed(target, &tgt.principal, upstream::proved_at(tgt));
@@ -97,7 +99,7 @@ impl RequestContext<'_> {
     }
 
     /// The login page for these parameters.
-    pub(crate) fn login_page(&self, flow: &FlowState) -> String {
+    pub fn login_page(&self, flow: &FlowState) -> String {
         format!("{}/{}", self.sso.prefix(), action(flow, self.client))
     }
 

@@ -244,7 +244,7 @@ impl RequestContext<'_> {
         let mut person = known.principal.clone();
         self.let_off(&mut person);
         let registered = asked.target.as_ref().map(|target| &*target.registered);
-        if self.lacking(registered, &person).is_empty() || self.is_guarded(&person.id) {
+        if self.missing_factors(registered, &person).is_empty() || self.is_guarded(&person.id) {
             return Need::Nothing;
         }
         // Whoever sits at a browser that was left open must not set up a first factor.

@@ -106,7 +106,7 @@ impl RequestContext<'_> {
         asked: &LoginRequest,
         session: &Session,
     ) -> Option<Response> {
-        let person = self.seen_from_here(&session.tgt.principal);
+        let person = self.principal_for_request(&session.tgt.principal);
         let provider = self.sso.upstreams.find(upstream::provider(&person)?)?;
         let request = Request {
             contexts: self.demand(&provider, asked, &person)?,
@@ -131,7 +131,7 @@ impl RequestContext<'_> {
         person: &Principal,
     ) -> Option<Vec<String>> {
         let registered = asked.target.as_ref().map(|target| &*target.registered);
-        let contexts = provider.contexts_for(&self.lacking(registered, person));
+        let contexts = provider.contexts_for(&self.missing_factors(registered, person));
         (!contexts.is_empty() && !self.is_guarded(&person.id)).then_some(contexts)
     }
 

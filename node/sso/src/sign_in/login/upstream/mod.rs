@@ -27,11 +27,10 @@ use axum::routing::get;
 use castor_ops::server::Peer;
 use castor_upstream::{Calls, Hop, LOGOUT_PARAMETER, Message, NAME_PARAMETER, Provider};
 use http::{Method, StatusCode};
-use jiff::Timestamp;
 
 use crate::sign_in::Sso;
 use crate::sign_in::request::{HttpRequest, RequestContext};
-use castor_config::{Config, clock};
+use castor_config::Config;
 use castor_web::form::{self, Form};
 use castor_web::headers::Needs;
 use castor_web::pages::{ErrorKind, Page};
@@ -136,10 +135,6 @@ pub(super) async fn received(
 }
 
 impl RequestContext<'_> {
-    fn date(&self) -> Timestamp {
-        clock::timestamp(self.sso.tickets.date_now())
-    }
-
     fn calls<'c>(&'c self, config: &'c Config) -> Calls<'c> {
         Calls::new(&self.sso.outbound, base(config), self.date())
     }

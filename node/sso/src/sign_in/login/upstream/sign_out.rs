@@ -9,7 +9,7 @@ use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use super::base;
-use crate::sign_in::front_logout::{Last, Stop};
+use crate::sign_in::front_logout::{Last, LogoutHop};
 use crate::sign_in::logout::{Outcome, Way};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::slo::FrontNotice;
@@ -44,14 +44,14 @@ fn errand(title: &str, Hop { url, form }: Hop) -> String {
 }
 
 /// Where an errand leads; `None` if it is one for an application.
-pub(in crate::sign_in) fn errand_stop(errand: &str) -> Option<Stop> {
+pub(in crate::sign_in) fn errand_stop(errand: &str) -> Option<LogoutHop> {
     let Errand {
         upstream,
         url,
         form,
     } = serde_json::from_str(errand).ok()?;
     let name = upstream;
-    Some(Stop { url, name, form })
+    Some(LogoutHop { url, name, form })
 }
 
 fn visit(title: String, hop: Hop) -> FrontNotice {

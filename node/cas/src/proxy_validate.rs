@@ -1,0 +1,18 @@
+//! `/proxyValidate` (CAS 2) and `/p3/proxyValidate` (CAS 3): validate a service or proxy ticket once.
+
+use axum::response::Response;
+
+use crate::service_validate::answer;
+use crate::validation::TicketKinds;
+use castor_sso::sign_in::request::HttpRequest;
+use castor_web::paths::{P3_PROXY_VALIDATE, PROXY_VALIDATE};
+
+/// Answers `GET /proxyValidate`.
+pub(crate) async fn get(request: HttpRequest) -> Response {
+    answer(PROXY_VALIDATE, TicketKinds::Proxied, request).await
+}
+
+/// Answers `GET /p3/proxyValidate`.
+pub(crate) async fn get_p3(request: HttpRequest) -> Response {
+    answer(P3_PROXY_VALIDATE, TicketKinds::Proxied, request).await
+}

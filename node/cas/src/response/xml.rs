@@ -1,0 +1,142 @@
+//! The XML of `/serviceValidate` and `/p3/serviceValidate`.
+//!
+//! Written by hand, because clients depend on more than the schema: the prefix is `cas`, `authenticationSuccess` has no
+//! attribute, there is no white space around values, and each attribute value has an element of its own. Characters
+//! that XML does not allow are left out of values and encoded in names.
+
+use std::fmt::Write as _;
+
+use crate::outcome::{AuthenticationFacts, Failure, Outcome, ProxyOutcome, Success};
+
+/// Names of the facts about the authentication; attributes of the user with these names do not replace them.
+pub(super) const FACTS: [&str; 3] = [
+    "authenticationDate",
+    "longTermAuthenticationRequestTokenUsed",
+    "isFromNewLogin",
+];
+
+/// The document for the result of a validation.
+pub fn write(outcome: &Outcome) -> String {
+    document(|out| match outcome {
+        Outcome::Success(success) => write_success(out, success),
+        Outcome::Failure(failure) => write_failure(out, "authenticationFailure", failure),
+    })
+}
+
+/// The document for the result of a request for a proxy ticket.
+pub fn write_proxy(outcome: &ProxyOutcome) -> String {
+    document(|out| match outcome {
+        ProxyOutcome::Success(ticket) => {
+            out.push_str("  <cas:proxySuccess>\n");
+            element(out, "    ", "proxyTicket", ticket);
+            out.push_str("  </cas:proxySuccess>\n");
+        }
+        ProxyOutcome::Failure(failure) => write_failure(out, "proxyFailure", failure),
+    })
+}
+
+fn document(body: impl FnOnce(&mut String)) -> String {
+    let mut out = String::with_capacity(1024);
+    out.push_str("<cas:serviceResponse xmlns:cas='http://www.yale.edu/tp/cas'>\n");
+    body(&mut out);
+    out.push_str("</cas:serviceResponse>\n");
+    out
+}
+
+fn write_failure(out: &mut String, name: &str, failure: &Failure) {
+    let code = failure.code.as_str();
+    let _ = write!(out, "  <cas:{name} code=\"{code}\">");
+    escape(out, &failure.text);
+    let _ = writeln!(out, "</cas:{name}>");
+}
+
+fn write_success(out: &mut String, success: &Success) {
+    out.push_str("  <cas:authenticationSuccess>\n");
+    element(out, "    ", "user", &success.user);
+    if success.facts.is_some() || !success.attributes.is_empty() {
+        out.push_str("    <cas:attributes>\n");
+        if let Some(facts) = &success.facts {
+            write_facts(out, &success.authenticated_at, facts);
+        }
+        for (name, values) in &success.attributes {
+            if success.facts.is_some() && FACTS.contains(&name.as_str()) {
+                continue;
+            }
+            let name = element_name(name);
+            for value in values {
+                element(out, "      ", &name, value);
+            }
+        }
+        out.push_str("    </cas:attributes>\n");
+    }
+    if let Some(iou) = &success.pgt_iou {
+        element(out, "    ", "proxyGrantingTicket", iou);
+    }
+    if !success.proxies.is_empty() {
+        out.push_str("    <cas:proxies>\n");
+        for proxy in &success.proxies {
+            element(out, "      ", "proxy", proxy);
+        }
+        out.push_str("    </cas:proxies>\n");
+    }
+    out.push_str("  </cas:authenticationSuccess>\n");
+}
+
+fn write_facts(out: &mut String, authenticated_at: &str, facts: &AuthenticationFacts) {
+    let word = |flag: bool| if flag { "true" } else { "false" };
+    let [date, long_term, new_login] = FACTS;
+    element(out, "      ", date, authenticated_at);
+    element(out, "      ", long_term, word(facts.long_term));
+    element(out, "      ", new_login, word(facts.new_login));
+}
+
+fn element(out: &mut String, indent: &str, name: &str, value: &str) {
+    for part in [indent, "<cas:", name, ">"] {
+        out.push_str(part);
+    }
+    escape(out, value.trim());
+    for part in ["</cas:", name, ">\n"] {
+        out.push_str(part);
+    }
+}
+
+pub(super) fn escape(out: &mut String, text: &str) {
+    let is_plain = |byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'&' | b'<' | b'>' | b'"');
+    if text.bytes().all(is_plain) {
+        return out.push_str(text);
+    }
+    for c in text.chars() {
+        match c {
+            '&' => out.push_str("&amp;"),
+            '<' => out.push_str("&lt;"),
+            '>' => out.push_str("&gt;"),
+            '"' => out.push_str("&quot;"),
+            // XML parsers read a literal carriage return as a line feed, so it is escaped.
+            '\r' => out.push_str("&#13;"),
+            c if is_xml(c) => out.push(c),
+            _ => {}
+        }
+    }
+}
+
+/// Whether XML 1.0 allows a character.
+fn is_xml(c: char) -> bool {
+    matches!(c, '\t' | '\n' | '\r' | ' '..='\u{d7ff}' | '\u{e000}'..='\u{fffd}' | '\u{10000}'..)
+}
+
+/// An attribute name as the name of an element. A name that XML does not allow becomes `_` and the hexadecimal digits
+/// of its bytes, as Apereo CAS does for names with `:` or `@`.
+fn element_name(name: &str) -> String {
+    let mut chars = name.chars();
+    let starts = chars.next().is_some_and(|c| c.is_alphabetic() || c == '_');
+    let valid = starts && chars.all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '.'));
+    if valid && name.is_ascii() {
+        return name.to_owned();
+    }
+    let mut encoded = String::with_capacity(1 + 2 * name.len());
+    encoded.push('_');
+    for byte in name.bytes() {
+        let _ = write!(encoded, "{byte:02x}");
+    }
+    encoded
+}

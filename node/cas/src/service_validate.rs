@@ -1,0 +1,36 @@
+//! `/serviceValidate` (CAS 2) and `/p3/serviceValidate` (CAS 3): validate a service ticket once.
+//!
+//! Both answer with attributes, as other CAS servers do.
+
+use axum::response::Response;
+
+use crate::response::respond;
+use crate::response::select_format;
+use crate::validation::validate;
+use crate::validation::{TicketKinds, Validation};
+use castor_sso::sign_in::request::HttpRequest;
+use castor_web::paths::{P3_SERVICE_VALIDATE, SERVICE_VALIDATE};
+
+/// Answers `GET /serviceValidate`.
+pub(crate) async fn get(request: HttpRequest) -> Response {
+    answer(SERVICE_VALIDATE, TicketKinds::Service, request).await
+}
+
+/// Answers `GET /p3/serviceValidate`.
+pub(crate) async fn get_p3(request: HttpRequest) -> Response {
+    answer(P3_SERVICE_VALIDATE, TicketKinds::Service, request).await
+}
+
+/// A validation of CAS 2 or 3.
+pub(crate) async fn answer(
+    endpoint: &'static str,
+    accepts: TicketKinds,
+    request: HttpRequest,
+) -> Response {
+    let context = request.context();
+    let query = request.query();
+    let format = select_format(&request, &query);
+    let read = Validation::read(endpoint, accepts, &query);
+    let outcome = validate(&context, read).await;
+    respond(&outcome, format, context.client.https)
+}

@@ -1,0 +1,66 @@
+//! What a client is about to learn, for the page that asks whether it may.
+
+use castor_proto::ticket::Principal;
+use serde_json::Value;
+
+use crate::single_claims::told_with;
+use castor_services::RegisteredService;
+use castor_services::oidc::{Grant, Subject};
+use castor_sso::consents::{Disclosure, LASTING};
+use castor_sso::sign_in::request::RequestContext;
+
+/// The claims with the name of a user, and what stands for it if the client gets a pseudonym.
+const SUBJECT: &str = "sub";
+const USER_NAME: &str = "preferred_username";
+const PSEUDONYM: &str = "pseudonym";
+
+/// Whether users are asked what the client learns.
+pub(crate) fn needs_consent(context: &RequestContext<'_>, registered: &RegisteredService) -> bool {
+    let asks = registered
+        .oidc
+        .as_ref()
+        .is_some_and(|terms| terms.asks_consent);
+    asks && context.sso.config.load().oidc.ask_consent
+}
+
+/// What the client learns about this user with these scopes and single claims.
+pub(crate) fn describe_release(
+    context: &RequestContext<'_>,
+    registered: &RegisteredService,
+    (scopes, single): (&[String], &[String]),
+    person: &Principal,
+) -> Option<Disclosure> {
+    let terms = registered.oidc.as_ref()?;
+    let told = told_with(context, registered, person, (scopes, single))?;
+    let name = match &terms.subject {
+        Subject::Public => SUBJECT,
+        Subject::Pairwise { .. } => PSEUDONYM,
+    };
+    let subject = vec![told.subject];
+    let claims = told.claims.iter();
+    let claims = claims.map(|(name, value)| (name.clone(), values(value)));
+    // Most clients get the user name twice.
+    let others = claims.filter(|(name, values)| name != USER_NAME || *values != subject);
+    let mut attributes: Vec<_> = others.collect();
+    attributes.insert(0, (name.to_owned(), subject));
+    let lasts = terms.grants.contains(&Grant::RefreshToken);
+    let scopes = terms.allowed(scopes).into_iter();
+    let scopes = scopes.filter(|scope| lasts || *scope != LASTING);
+    Some(Disclosure {
+        application: terms.client_id.clone(),
+        scopes: scopes.map(str::to_owned).collect(),
+        attributes,
+        asks_again: false,
+    })
+}
+
+/// A claim as users read it.
+fn values(claim: &Value) -> Vec<String> {
+    match claim {
+        Value::Null => Vec::new(),
+        Value::String(text) => vec![text.clone()],
+        Value::Array(all) => all.iter().flat_map(values).collect(),
+        Value::Object(members) => members.values().flat_map(values).collect(),
+        other => vec![other.to_string()],
+    }
+}

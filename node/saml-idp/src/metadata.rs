@@ -1,0 +1,68 @@
+//! `/idp/metadata`: what services have to know of the identity provider. Every node gives the same bytes.
+
+use axum::Extension;
+use axum::response::Response;
+use castor_saml::binding::{POST, REDIRECT, SIMPLE_SIGN, SOAP};
+use castor_saml::metadata::{Endpoint, IdentityProvider};
+
+use crate::Saml;
+use crate::error::PLACEHOLDERS;
+use crate::issuer::Issuer;
+use castor_config::Config;
+use castor_sso::sign_in::institution::institution;
+use castor_sso::sign_in::request::HttpRequest;
+use castor_web::pages::ErrorKind;
+use castor_web::paths::{
+    SAML_ECP, SAML_ERROR, SAML_POST_SLO, SAML_POST_SSO, SAML_REDIRECT_SLO, SAML_REDIRECT_SSO,
+    SAML_SIMPLE_SIGN_SSO,
+};
+
+/// The formats of names, the default first.
+const NAME_ID_FORMATS: [&str; 4] = [
+    "urn:oasis:names:tc:SAML:2.0:nameid-format:transient",
+    "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent",
+    "urn:oasis:names:tc:SAML:1.1:nameid-format:emailAddress",
+    "urn:oasis:names:tc:SAML:1.1:nameid-format:unspecified",
+];
+
+/// Answers `GET /idp/metadata`.
+pub(crate) async fn get(Extension(saml): Extension<Saml>, request: HttpRequest) -> Response {
+    let context = request.context();
+    let Some(text) = saml.metadata(&context.sso.config.load()) else {
+        tracing::info!("no SAML metadata: set http.public_url, and run `castor saml keys init`");
+        return context.error(ErrorKind::Missing);
+    };
+    context.saml_metadata(text.into_bytes())
+}
+
+impl Saml {
+    /// The metadata of the identity provider; `None` while it has no address or no key.
+    pub fn metadata(&self, config: &Config) -> Option<String> {
+        let (issuer, keys) = (Issuer::of(config)?, self.inner.keys.load());
+        keys.active()?;
+        let endpoint = |binding: &str, path: &str| Endpoint {
+            binding: binding.to_owned(),
+            location: issuer.url(path),
+            response_location: None,
+        };
+        let identity_provider = IdentityProvider {
+            entity_id: issuer.entity_id.clone(),
+            scopes: config.saml.scopes.clone(),
+            error_url: Some(issuer.url(SAML_ERROR) + PLACEHOLDERS),
+            signing: keys.published().cloned().collect(),
+            logout_services: vec![
+                endpoint(REDIRECT, SAML_REDIRECT_SLO),
+                endpoint(POST, SAML_POST_SLO),
+            ],
+            name_id_formats: NAME_ID_FORMATS.map(str::to_owned).to_vec(),
+            sign_on_services: vec![
+                endpoint(REDIRECT, SAML_REDIRECT_SSO),
+                endpoint(POST, SAML_POST_SSO),
+                endpoint(SIMPLE_SIGN, SAML_SIMPLE_SIGN_SSO),
+                endpoint(SOAP, SAML_ECP),
+            ],
+            ..institution(config)
+        };
+        Some(identity_provider.write())
+    }
+}

@@ -1,0 +1,225 @@
+//! The name by which a service knows a user.
+//!
+//! It follows from the session, the definition and the request, and from the persistent names that another identity provider
+//! has given out, which all nodes have. So any node can write it again when the session ends.
+
+use std::cell::LazyCell;
+
+use castor_proto::ticket::{Principal, TicketKey};
+use castor_saml::message::NameId;
+
+use crate::Saml;
+use crate::application::Application;
+use crate::issuer::Issuer;
+use castor_authn::spelling::{composed, folded};
+use castor_cluster::documents::name_ids;
+use castor_config::Config;
+use castor_services::saml::Qualifier;
+
+/// Context strings of BLAKE3's key derivation. The key of a session is known to the nodes alone.
+const TRANSIENT: &str = "castor 2026 saml transient name v1";
+const SESSION_INDEX: &str = "castor 2026 saml session index v1";
+
+pub(crate) const TRANSIENT_FORMAT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:transient";
+pub(crate) const PERSISTENT_FORMAT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
+/// Formats that a request may choose.
+const CHOICE: [&str; 6] = [
+    TRANSIENT_FORMAT,
+    PERSISTENT_FORMAT,
+    "urn:oasis:names:tc:SAML:2.0:nameid-format:kerberos",
+    "urn:oasis:names:tc:SAML:1.1:nameid-format:emailAddress",
+    "urn:oasis:names:tc:SAML:1.1:nameid-format:X509SubjectName",
+    "urn:oasis:names:tc:SAML:1.1:nameid-format:WindowsDomainQualifiedName",
+];
+/// Formats that need more than a name.
+const IMPOSSIBLE: [&str; 2] = [
+    "urn:oasis:names:tc:SAML:2.0:nameid-format:encrypted",
+    "urn:oasis:names:tc:SAML:2.0:nameid-format:entity",
+];
+
+/// The format that is meant, where the version of SAML before it is another one. Many products write that.
+fn official(format: &str) -> Option<&'static str> {
+    CHOICE.into_iter().find(|one| is_same(one, format))
+}
+
+/// Whether two names of formats differ at most in the version of SAML.
+fn is_same(one: &str, other: &str) -> bool {
+    let short = |name: &str| {
+        let name = name.trim().strip_prefix("urn:oasis:names:tc:SAML:")?;
+        let (version, name) = name.split_once(":nameid-format:")?;
+        ["1.0", "1.1", "2.0"]
+            .contains(&version)
+            .then(|| name.to_owned())
+    };
+    one == other || short(one).is_some_and(|one| short(other) == Some(one))
+}
+
+/// What a service calls a session, also in its request to end it.
+pub(crate) fn session_index(session: &TicketKey, application: &str) -> String {
+    derived(SESSION_INDEX, session, application)
+}
+
+fn derived(context: &str, session: &TicketKey, application: &str) -> String {
+    let mut hasher = blake3::Hasher::new_derive_key(context);
+    hasher.update(&session.0);
+    hasher.update(application.as_bytes());
+    let mut id = [0; 16];
+    hasher.finalize_xof().fill(&mut id);
+    format!("_{:032x}", u128::from_be_bytes(id))
+}
+
+/// The names of a user at one service, from which the format selects.
+pub(crate) struct Names<'a> {
+    /// The user name that the definition makes; `None` if it makes none that may last.
+    pub(crate) user: Option<String>,
+    /// The persistent name that another identity provider has given out. Most services never need it.
+    known: LazyCell<Option<String>, Box<dyn FnOnce() -> Option<String> + 'a>>,
+}
+
+impl Names<'_> {
+    /// The persistent name that another identity provider has given out.
+    pub(crate) fn known(&self) -> Option<&str> {
+        self.known.as_deref()
+    }
+}
+
+impl Saml {
+    /// The names of a user at a service, still without the user name.
+    pub(crate) fn names<'a>(
+        &'a self,
+        config: &Config,
+        entity_id: &'a str,
+        person: &'a Principal,
+    ) -> Names<'a> {
+        let case_matters = config.authn.case_matters();
+        let known = move || {
+            let documents = self.inner.providers.documents()?;
+            let (written, person) = (composed(&person.id), folded(&person.id));
+            let document = name_ids::find(&documents.versions().read(), &person)?;
+            let written = case_matters.then_some(&*written);
+            name_ids::name_in(&document, entity_id, &person, written)
+        };
+        Names {
+            user: None,
+            known: LazyCell::new(Box::new(known)),
+        }
+    }
+}
+
+impl Application {
+    /// What the session remembers of this service. The format of the name belongs to it if the request chose it,
+    /// because the request to log out must use the same.
+    pub(crate) fn address(&self, format: &str) -> String {
+        let entity_id = &self.provider.entity_id;
+        if self.usual_format() == format {
+            entity_id.clone()
+        } else {
+            format!("{entity_id}#{format}")
+        }
+    }
+
+    /// The entity id and the format in such an address.
+    pub(crate) fn of_address(address: &str) -> (&str, Option<&str>) {
+        match address.split_once("#urn:") {
+            Some((entity_id, _)) => (entity_id, address.get(entity_id.len() + 1..)),
+            None => (address, None),
+        }
+    }
+
+    /// The format of the name: the definition decides, then the request, then the metadata.
+    ///
+    /// `None` if the request wants a format that it cannot have.
+    pub(crate) fn name_format(&self, wanted: Option<&str>) -> Option<String> {
+        let usual = self.usual_format();
+        let is_open = self.terms.name_id.format.is_none();
+        // Some services write 2.0 in it.
+        let is_inconclusive = |wanted: &str| wanted.ends_with(":nameid-format:unspecified");
+        let wanted = wanted.filter(|wanted| is_open && !is_inconclusive(wanted));
+        let chosen = match wanted {
+            None => usual,
+            Some(wanted) if wanted == usual || CHOICE.contains(&wanted) => wanted,
+            // It gets the spelling of its own metadata, which it knows.
+            Some(wanted) if is_same(wanted, usual) => usual,
+            Some(wanted) => official(wanted).unwrap_or(wanted),
+        };
+        // Anybody can write an unsigned request, so it gets no user name for a service that needs none.
+        let offered = &self.provider.name_id_formats;
+        let needs_none =
+            !offered.is_empty() && offered.iter().all(|one| is_same(one, TRANSIENT_FORMAT));
+        let is_possible = chosen == usual || (!needs_none && self.choice().contains(&chosen));
+        is_possible.then(|| chosen.to_owned())
+    }
+
+    /// The formats that a request may choose.
+    fn choice(&self) -> &'static [&'static str] {
+        match self.terms.name_id.is_opaque {
+            true => &[TRANSIENT_FORMAT, PERSISTENT_FORMAT],
+            false => &CHOICE,
+        }
+    }
+
+    /// The format of a name that the service has got already, as [`of_address`](Self::of_address) tells it.
+    pub(crate) fn issued_format(&self, chosen: Option<&str>) -> String {
+        chosen.unwrap_or_else(|| self.usual_format()).to_owned()
+    }
+
+    /// The format where the request chooses none.
+    fn usual_format(&self) -> &str {
+        if let Some(required) = &self.terms.name_id.format {
+            return required;
+        }
+        let mut offered = self.provider.name_id_formats.iter().map(String::as_str);
+        let possible = offered.find(|one| match self.terms.name_id.is_opaque {
+            true => self.choice().contains(one),
+            false => !IMPOSSIBLE.contains(one),
+        });
+        possible.unwrap_or(TRANSIENT_FORMAT)
+    }
+
+    /// The name of a user in this format.
+    pub(crate) fn name_id(
+        &self,
+        issuer: &Issuer,
+        session: &TicketKey,
+        names: &Names<'_>,
+        format: String,
+    ) -> NameId {
+        match self.lasting_name(names, &format) {
+            Some(name) => self.name(issuer, name.to_owned(), format),
+            // Also for a user who can have no lasting name: the service must not take this one for it.
+            None => {
+                let name = derived(TRANSIENT, session, &self.provider.entity_id);
+                self.name(issuer, name, TRANSIENT_FORMAT.to_owned())
+            }
+        }
+    }
+
+    /// The name of a user in this format; `None` if each session has another one.
+    pub(crate) fn lasting_name<'n>(&self, names: &'n Names<'_>, format: &str) -> Option<&'n str> {
+        let is_user = self.terms.name_id.names_user_when_transient;
+        match format {
+            TRANSIENT_FORMAT if !is_user => None,
+            PERSISTENT_FORMAT => names.known().or(names.user.as_deref()),
+            _ => names.user.as_deref(),
+        }
+    }
+
+    /// A name that is known, with what stands around it.
+    pub(crate) fn name(&self, issuer: &Issuer, value: String, format: String) -> NameId {
+        let terms = &self.terms.name_id;
+        NameId {
+            value,
+            format: Some(format),
+            name_qualifier: qualifier(&terms.qualifier, &self.issuer(issuer)),
+            sp_name_qualifier: qualifier(&terms.sp_qualifier, &self.provider.entity_id),
+        }
+    }
+}
+
+pub(crate) fn qualifier(terms: &Qualifier, entity_id: &str) -> Option<String> {
+    match terms {
+        Qualifier::EntityId => Some(entity_id.to_owned()),
+        Qualifier::Omitted => None,
+        Qualifier::Text(text) => Some(text.clone()),
+    }
+}
