@@ -5,6 +5,7 @@
 
 use castor_proto::ticket::Principal;
 
+use super::attributes::IncompleteSource;
 use super::{AccountDetails, Chain, Rejection, Verdict, is_taken};
 
 /// What tells a person from others who had the same name, or will have it.
@@ -67,34 +68,39 @@ pub enum Admission {
 /// Somebody who may sign in.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Admitted {
-    /// The user, with the attributes that the sources have. Whoever starts a session with them first takes out those that only a
-    /// sign-in may set, with `without_marks` of `services::factors`.
+    /// The user, with the attributes that the sources have.
     pub principal: Principal,
     /// What tells them from others with this name, and the state of their password.
     pub details: AccountDetails,
     /// The name of the handler that knows them.
     pub handler: &'static str,
-    /// Optional sources of attributes that did not answer.
-    pub without: Vec<&'static str>,
+    /// The sources of attributes that did not answer in full.
+    pub without: Vec<IncompleteSource>,
+}
+
+/// The state of the account of a user who has logged in before.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AccountState {
+    /// The account may still be used.
+    Active(Box<Admitted>),
+    /// It is disabled or gone.
+    Ended(Rejection),
+    /// Its source does not answer now.
+    Unavailable,
+    /// Its source can never be asked without the password, or there is no account.
+    CannotBeAsked,
 }
 
 impl Chain {
     /// Whether the account with this name, as sessions have it, may sign in now without a password. An expired password and a
     /// lock after wrong ones do not count: both are about passwords.
     pub async fn admit(&self, username: &str) -> Admission {
-        let mut admitted = match self.find(username).await {
-            Ok(found) => found,
-            Err(not_found) => return not_found,
-        };
-        let completed = self
-            .sources
-            .complete(&mut admitted.principal, admitted.handler);
-        match completed.await {
-            Some(without) => {
-                admitted.without = without;
-                Admission::Yes(Box::new(admitted))
-            }
-            None => Admission::NotNow,
+        match self.find(username).await {
+            Ok(found) => self
+                .add_attributes(found)
+                .await
+                .map_or(Admission::NotNow, |found| Admission::Yes(Box::new(found))),
+            Err(not_found) => not_found,
         }
     }
 
@@ -136,17 +142,53 @@ impl Chain {
         }
     }
 
-    /// Somebody who has signed in before, as the sources know them now; `None` if they cannot tell now, or never can.
-    ///
-    /// # Errors
-    /// Why the person may not sign in any more.
-    pub async fn look_again(&self, username: &str) -> Result<Option<Principal>, Rejection> {
-        match self.admit(username).await {
-            Admission::Yes(found) => Ok(Some(found.principal)),
-            Admission::No(Rejection::UnknownUser) if self.is_blind() => Ok(None),
-            Admission::No(rejection) => Err(rejection),
-            Admission::NotNow => Ok(None),
+    /// Looks up the account with which a user logged in at `handler`. It has the attributes of that handler only; see
+    /// [`Self::add_attributes`].
+    pub async fn check_account(&self, username: &str, handler: &str) -> AccountState {
+        let handlers = self.handlers.load();
+        let found = match handlers.iter().find(|one| one.name() == handler) {
+            Some(source) if !source.finds_names() => return AccountState::CannotBeAsked,
+            // No other source is asked: there the name may be that of another user.
+            Some(source) => match source.admit(username).await {
+                Verdict::Accepted(principal, details) => Ok(Admitted {
+                    principal,
+                    details,
+                    handler: source.name(),
+                    without: Vec::new(),
+                }),
+                Verdict::Rejected(rejection) | Verdict::Told(rejection) => {
+                    Err(Admission::No(rejection))
+                }
+                Verdict::Busy | Verdict::Unavailable(_) => Err(Admission::NotNow),
+            },
+            None if handler == castor_config::upstream::HANDLER => {
+                return AccountState::CannotBeAsked;
+            }
+            // The source was renamed, or its accounts have moved.
+            None => match self.find(username).await {
+                Err(Admission::No(Rejection::UnknownUser)) if self.is_blind() => {
+                    return AccountState::CannotBeAsked;
+                }
+                found => found,
+            },
+        };
+        match found {
+            Ok(account) => AccountState::Active(Box::new(account)),
+            Err(Admission::No(Rejection::UnknownUser)) if self.misses(username) => {
+                AccountState::Unavailable
+            }
+            Err(Admission::No(rejection)) => AccountState::Ended(rejection),
+            Err(Admission::NotNow | Admission::Yes(_)) => AccountState::Unavailable,
         }
+    }
+
+    /// Adds the attributes of the further sources; `None` if a required one does not answer.
+    pub async fn add_attributes(&self, mut account: Admitted) -> Option<Admitted> {
+        account.without = self
+            .sources
+            .complete(&mut account.principal, account.handler)
+            .await?;
+        Some(account)
     }
 
     /// Whether an account has this name in any spelling, even one that cannot sign in; `None` if a source cannot tell.

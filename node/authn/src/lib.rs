@@ -18,6 +18,7 @@
 //! wrong with the account.
 
 mod admission;
+mod attribute_list;
 pub mod attributes;
 pub mod costs;
 pub mod credential;
@@ -28,7 +29,6 @@ mod in_force;
 pub mod ldap;
 pub mod password;
 mod pools;
-mod session_attributes;
 pub mod spelling;
 pub mod throttle;
 
@@ -45,8 +45,8 @@ use zeroize::Zeroizing;
 
 use castor_config::clock;
 
-pub use admission::{Admission, Admitted, Identity, Trace};
-use attributes::{Source, Sources};
+pub use admission::{AccountState, Admission, Admitted, Identity, Trace};
+use attributes::{IncompleteSource, Source, Sources};
 pub use castor_ldap::Weakness;
 pub use castor_ldap::state::Notice;
 pub use credential::Credential;
@@ -158,8 +158,10 @@ pub enum Decision {
         handler: &'static str,
         /// A notice about the user's password.
         notice: Option<Notice>,
-        /// Optional sources of attributes that did not answer.
-        without: Vec<&'static str>,
+        /// The sources of attributes that did not answer in full.
+        without: Vec<IncompleteSource>,
+        /// The stable id of the account.
+        identity: Identity,
     },
     /// No handler accepts the credential.
     Rejected(Rejection),
@@ -411,8 +413,8 @@ impl Chain {
                     return match is_taken(earlier, credential.username(), &principal.id).await {
                         Some(false) => {
                             let name = principal.id.clone();
-                            self.identities.insert(name, known.identity).await;
-                            self.accepted(principal, handler.name(), known.notice).await
+                            self.identities.insert(name, known.identity.clone()).await;
+                            self.accepted(principal, handler.name(), known).await
                         }
                         Some(true) => {
                             tracing::error!(
@@ -458,13 +460,14 @@ impl Chain {
         &self,
         mut principal: Principal,
         handler: &'static str,
-        notice: Option<Notice>,
+        details: AccountDetails,
     ) -> Decision {
         match self.sources.complete(&mut principal, handler).await {
             Some(without) => Decision::Accepted {
                 principal,
                 handler,
-                notice,
+                notice: details.notice,
+                identity: details.identity,
                 without,
             },
             None => Decision::NotNow("a source of attributes does not answer".to_owned()),
@@ -556,6 +559,7 @@ mod tests {
             handler: "second",
             notice: None,
             without: vec![],
+            identity: Identity::Name,
         };
         let yes = || Verdict::Accepted(person.clone(), AccountDetails::default());
         assert_eq!(decide(vec![unknown(), yes()]).await, accepted);

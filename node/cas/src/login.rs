@@ -8,8 +8,9 @@ use http::{HeaderName, HeaderValue};
 
 use castor_services::ResponseType;
 use castor_services::service_url::ServiceUrl;
+use castor_sso::gate::IssuedTicket;
 use castor_sso::sign_in::request::RequestContext;
-use castor_sso::sign_in::target::{Granted, LoginRefusal, NoTicket, Onward, Protocol, Target};
+use castor_sso::sign_in::target::{LoginRefusal, NoTicket, Onward, Protocol, Target};
 use castor_web::flow::FlowState;
 use castor_web::headers;
 
@@ -76,17 +77,17 @@ fn target(
 
 impl Onward for TicketDelivery {
     /// Sends the ticket by a redirect, in a form, or in headers.
-    fn send(&self, context: &RequestContext<'_>, granted: &Granted<'_>) -> Response {
-        let registered = &granted.target.registered;
+    fn send(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response {
+        let registered = ticket.authorized.user().service();
         let instead = registered.redirect_url.as_deref();
-        let fields = self.parameters(granted.ticket.as_str());
+        let fields = self.parameters(ticket.id.as_str());
         match self.response {
             ResponseType::Redirect => context.redirect(&self.url.redirect_with(instead, &fields)),
             ResponseType::Post => {
                 let action = instead.unwrap_or(self.url.as_str());
                 context.post_page(action, &registered.name, fields)
             }
-            ResponseType::Header => self.send_headers(context, granted.ticket.as_str()),
+            ResponseType::Header => self.send_headers(context, ticket.id.as_str()),
         }
     }
 

@@ -11,11 +11,12 @@ use std::time::Duration;
 use castor_proto::ticket::TicketId;
 use http::StatusCode;
 
-use castor_cluster::tickets::{ClaimRequest, Granted, TicketError};
+use castor_cluster::tickets::{ClaimRequest, TicketError};
 use castor_ops::audit::{Action, Reason, Why};
-use castor_ops::outbound::{OutboundRequest, Purpose, Reach, Target};
+use castor_ops::outbound::{CallError, OutboundRequest, Purpose, Reach, Target};
 use castor_services::RegisteredService;
 use castor_services::service_url::{ServiceUrl, ServiceUrlError};
+use castor_sso::gate::{self, Authorized, ConsumedTicket};
 use castor_sso::sign_in::request::RequestContext;
 use castor_url::Url;
 use castor_web::form;
@@ -52,15 +53,15 @@ pub(crate) enum Delivery {
 /// Creates a proxy-granting ticket and delivers it to a URL.
 pub(crate) async fn deliver_pgt(
     context: &RequestContext<'_>,
-    registered: &RegisteredService,
     claim: &ClaimRequest<'_>,
-    granted: &Granted,
+    ticket: &ConsumedTicket,
+    authorized: &Authorized<'_>,
     proxies: &[String],
     received: &str,
 ) -> Delivery {
     // The fragment of a URL is never sent, so it must not affect the decision.
     let url = received.split('#').next().unwrap_or(received);
-    let who = &granted.session.principal.id;
+    let (who, registered) = (authorized.user().name(), authorized.user().service());
     let not_created = |why: &str| {
         context.audit(
             Action::ProxyGrantingTicketNotCreated,
@@ -89,17 +90,7 @@ pub(crate) async fn deliver_pgt(
             }
         };
     }
-    let made = match context
-        .sso
-        .tickets
-        .proxy_granting_ticket(
-            claim,
-            granted,
-            url,
-            registered.lifetimes.proxy_granting_ticket,
-        )
-        .await
-    {
+    let made = match gate::create_proxy_grant(context, claim, ticket, authorized, url).await {
         Ok(made) => made,
         Err(error) => {
             not_created(&error.to_string());
@@ -113,10 +104,10 @@ pub(crate) async fn deliver_pgt(
         }
     };
     let whole = with_ids(url, made.iou.as_str(), made.id.as_str());
-    if let Err(why) = call_back(context, &whole, registered.proxy.names_host(url)).await {
-        tracing::warn!(service = registered.id, %why, "proxy-granting ticket not delivered");
-        not_created(&why);
-        revoke_pgt(context, &made.id).await;
+    if let Err(error) = call_back(context, &whole, registered.proxy.names_host(url)).await {
+        tracing::warn!(service = registered.id, %error, "proxy-granting ticket not delivered");
+        not_created(&error.to_string());
+        gate::revoke_proxy_grant(context, &made.id).await;
         return Delivery::Failed;
     }
     context.audit(
@@ -127,18 +118,25 @@ pub(crate) async fn deliver_pgt(
     Delivery::Delivered(made.iou)
 }
 
-async fn revoke_pgt(context: &RequestContext<'_>, id: &TicketId) {
-    let revoked = context.sso.tickets.revoke_proxy_granting_ticket(id).await;
-    if let Err(error) = revoked {
-        tracing::warn!(%error, "a proxy-granting ticket that was not delivered could not be destroyed; it will \
-            expire");
-    }
+/// Why a service has not accepted its ticket.
+#[derive(Debug, thiserror::Error)]
+enum CallbackError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("no answer within {CALLBACK_TIME:?} from the request on")]
+    Timeout,
+    #[error("it answered {}", .0.as_u16())]
+    Status(StatusCode),
 }
 
-async fn call_back(context: &RequestContext<'_>, url: &str, named: bool) -> Result<(), String> {
+async fn call_back(
+    context: &RequestContext<'_>,
+    url: &str,
+    named: bool,
+) -> Result<(), CallbackError> {
     let call = OutboundRequest {
         purpose: Purpose::ProxyCallback,
-        target: Target::parse(url).map_err(|error| error.to_string())?,
+        target: Target::parse(url)?,
         reach: if named { Reach::Named } else { Reach::Public },
         plain: false,
         posted: None,
@@ -146,13 +144,11 @@ async fn call_back(context: &RequestContext<'_>, url: &str, named: bool) -> Resu
     };
     let left = CALLBACK_TIME.saturating_sub(context.client.began.elapsed());
     let answer = tokio::time::timeout(left, context.sso.outbound.call(call)).await;
-    let answer =
-        answer.map_err(|_| format!("no answer within {CALLBACK_TIME:?} from the request on"))?;
-    let answer = answer.map_err(|error| error.to_string())?;
+    let answer = answer.map_err(|_| CallbackError::Timeout)??;
     if TAKEN.contains(&answer.status) {
         Ok(())
     } else {
-        Err(format!("it answered {}", answer.status.as_u16()))
+        Err(CallbackError::Status(answer.status))
     }
 }
 

@@ -1,8 +1,6 @@
 //! `/proxy` (section 2.7 of the specification): exchanges a proxy-granting ticket for a proxy ticket for another
 //! service.
 
-use std::sync::Arc;
-
 use axum::response::Response;
 use castor_proto::ticket::{TicketId, TicketKind};
 
@@ -10,14 +8,11 @@ use crate::outcome::ProxyOutcome;
 use crate::response::respond_proxy;
 use crate::response::select_format;
 use crate::validation::short;
-use castor_cluster::tickets::{FoundProxy, ProxySession, TicketError};
+use castor_cluster::tickets::TicketError;
 use castor_ops::audit::{Action, Reason, Why};
-use castor_services::RegisteredService;
-use castor_services::access::Access;
-use castor_services::participation::SessionFacts;
 use castor_services::service_url::ServiceUrl;
+use castor_sso::gate::{self, Denial, Destination, ProxyGrant};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
-use castor_sso::sign_in::service_ticket::reason_for;
 use castor_web::form::Form;
 
 /// Answers `GET /proxy`.
@@ -48,50 +43,12 @@ async fn issue_proxy_ticket(context: &RequestContext<'_>, form: &Form) -> ProxyO
         _ => return no_proxy_ticket(context, None, target, ProxyOutcome::not_recognized()),
     };
     log_ticket(&id.masked());
-    let session = match context
-        .sso
-        .tickets
-        .proxy_session(&id, context.retry())
-        .await
-    {
-        FoundProxy::Live(session) => session,
-        FoundProxy::Gone => {
-            return no_proxy_ticket(context, None, target, ProxyOutcome::not_recognized());
-        }
-        FoundProxy::Undecided => return ProxyOutcome::undecided(),
+    let grant = match gate::find_proxy_grant(context, &id).await {
+        Ok(grant) => grant,
+        Err(denial) => return no_proxy_ticket(context, None, target, to_outcome(&denial)),
     };
-    proxy_with(context, &session, target).await
-}
-
-async fn proxy_with(
-    context: &RequestContext<'_>,
-    session: &ProxySession,
-    target: &str,
-) -> ProxyOutcome {
-    let who = Some(session.pgt.principal.id.as_str());
-    if !may_still_proxy(context, session) {
-        return no_proxy_ticket(context, who, target, ProxyOutcome::may_not_proxy());
-    }
-    let facts = SessionFacts {
-        principal: &session.pgt.principal,
-        authenticated_at: session.authenticated_at,
-        last_used: session.last_used,
-        now: context.sso.tickets.now(),
-    };
-    let registered = match find_target(context, target, &session.handler, &facts) {
-        Ok(registered) => registered,
-        Err((class, why)) => {
-            let refused = ProxyOutcome::unauthorized(class).because(why);
-            return no_proxy_ticket(context, who, target, refused);
-        }
-    };
-    let life = registered.lifetimes.proxy_ticket;
-    match context
-        .sso
-        .tickets
-        .proxy_ticket(session, target, registered.id, life)
-        .await
-    {
+    let who = Some(grant.user_name());
+    match exchange(context, &grant, target).await {
         Ok(ticket) => {
             log_ticket(&ticket.masked());
             context.audit(
@@ -101,59 +58,45 @@ async fn proxy_with(
             );
             ProxyOutcome::Success(ticket.as_str().to_owned())
         }
-        Err(TicketError::SessionEnded) => {
-            no_proxy_ticket(context, who, target, ProxyOutcome::not_recognized())
-        }
-        Err(error) => {
-            tracing::warn!(%error, "no proxy ticket");
-            ProxyOutcome::undecided()
-        }
+        Err(outcome) => no_proxy_ticket(context, who, target, outcome),
     }
 }
 
-/// The definition of the target service, or why it gets no ticket.
-fn find_target(
+async fn exchange(
     context: &RequestContext<'_>,
-    url: &str,
-    handler: &str,
-    facts: &SessionFacts<'_>,
-) -> Result<Arc<RegisteredService>, (Reason, String)> {
-    let url =
-        ServiceUrl::parse(url).map_err(|error| (Reason::MalformedRequest, error.to_string()))?;
-    let registered = context.sso.services.cas_service(&url);
-    let missing = || (Reason::NotRegistered, "no definition covers it".to_owned());
-    let registered = registered.ok_or_else(missing)?;
-    let access = context.access(&registered, facts.principal, handler);
-    if access != Access::Granted {
-        return Err((reason_for(access), access.as_str().to_owned()));
-    }
-    if !registered.takes_session(facts) {
-        let why = "it requires fresh credentials, which a proxy cannot give";
-        return Err((Reason::NotFresh, why.to_owned()));
-    }
-    Ok(registered)
+    grant: &ProxyGrant,
+    target: &str,
+) -> Result<TicketId, ProxyOutcome> {
+    // A service that may not proxy must not find out which targets are registered.
+    grant
+        .check_holder(context)
+        .map_err(|denial| to_outcome(&denial))?;
+    let url = ServiceUrl::parse(target).map_err(|error| {
+        ProxyOutcome::unauthorized(Reason::MalformedRequest).because(error.to_string())
+    })?;
+    let service = &context.sso.services.cas_service(&url).ok_or_else(|| {
+        ProxyOutcome::unauthorized(Reason::NotRegistered).because("no definition covers it")
+    })?;
+    grant
+        .issue(
+            context,
+            Destination {
+                address: target,
+                service,
+            },
+        )
+        .await
+        .map_err(|denial| to_outcome(&denial))
 }
 
-/// Whether a service may still proxy under the definitions in force. A proxy-granting ticket does not name its
-/// service, only the session. So one of the services visited in that session must allow the callback. If
-/// one of them is closed, or its definition is gone, the ticket may belong to it.
-fn may_still_proxy(context: &RequestContext<'_>, session: &ProxySession) -> bool {
-    let services = &context.sso.services;
-    let asking = context.access_request();
-    let allows = |service: &RegisteredService| {
-        service.is_open(&asking) && service.proxy.allows(&session.pgt.callback)
-    };
-    let visited = context.sso.tickets.visited(session);
-    let mut some_closed = false;
-    for (key, used) in &visited {
-        match services.of_visit(*key, used) {
-            Some(service) if allows(&service) => return true,
-            Some(service) => some_closed |= !service.is_open(&asking),
-            None => some_closed = true,
-        }
+fn to_outcome(denial: &Denial) -> ProxyOutcome {
+    match denial {
+        Denial::Cluster(TicketError::SessionEnded) => ProxyOutcome::not_recognized(),
+        Denial::Cluster(_) => ProxyOutcome::undecided().because(denial.to_string()),
+        Denial::NotPermitted(_) => ProxyOutcome::may_not_proxy(),
+        Denial::GenerationEnded => ProxyOutcome::may_not_proxy().because(denial.to_string()),
+        _ => ProxyOutcome::unauthorized(denial.reason()).because(denial.to_string()),
     }
-    // The visit may reach this node later than the ticket, so all definitions count.
-    !some_closed && services.snapshot().iter().any(|service| allows(service))
 }
 
 /// Records a malformed request, without its content.

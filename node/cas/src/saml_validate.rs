@@ -67,7 +67,7 @@ fn write_response(
     target: &str,
     asked: Option<&SamlRequest>,
 ) -> Response {
-    let now = context.sso.tickets.date_now();
+    let now = context.sso.replica.date_now();
     let id = |what: &str| {
         let mut hasher = blake3::Hasher::new();
         hasher.update(context.client.request_id.as_bytes());

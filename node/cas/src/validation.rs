@@ -15,14 +15,13 @@ use castor_proto::ticket::{Payload, TicketId};
 use crate::outcome::{AuthenticationFacts, Outcome, Success};
 use crate::pgt_callback::Delivery;
 use crate::pgt_callback::deliver_pgt;
-use castor_cluster::tickets::{ClaimRequest, Consumed, Granted, Recalled};
+use castor_cluster::tickets::{ClaimRequest, Recalled};
 use castor_config::clock;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
-use castor_services::access::Access;
 use castor_services::service_url::{self, ServiceUrl};
+use castor_sso::gate::{self, ConsumedTicket, NotConsumed};
 use castor_sso::sign_in::request::{RequestContext, log_ticket};
-use castor_sso::sign_in::service_ticket::reason_for;
 use castor_web::form::{Form, FormError};
 
 /// Most characters of a URL in the audit event of a refusal.
@@ -173,7 +172,7 @@ async fn validate_and_record(context: &RequestContext<'_>, validation: &Validati
                 ticket: id.is_ok().then_some(shown),
                 age_ms: about
                     .as_ref()
-                    .map(|about| context.sso.tickets.now().saturating_sub(about.created)),
+                    .map(|about| context.sso.replica.now().saturating_sub(about.created)),
                 ..Why::new(failure.class, Some(service))
             };
             context.audit_refusal(Action::ServiceTicketValidateFailed, who, what, why);
@@ -189,19 +188,15 @@ async fn consume_and_check(
     id: &TicketId,
 ) -> (Outcome, Option<Recalled>) {
     let claim = validation.claim(&context.client.request_id, id);
-    match context.sso.tickets.consume(&claim).await {
-        Consumed::Refused(refusal) => {
-            let outcome = Outcome::refused(validation.ticket, refusal);
-            (outcome, context.sso.tickets.recall(id, refusal).await)
+    match gate::consume(context, &claim).await {
+        Err(NotConsumed::Refused(refusal, about)) => {
+            (Outcome::refused(validation.ticket, refusal), about)
         }
-        Consumed::Undecided => (Outcome::undecided(), None),
-        Consumed::Granted(granted) => {
-            let outcome = match TicketContent::of(&granted.payload, validation.accepts) {
-                Some(grant) => check_ticket(context, validation, &claim, &grant, &granted).await,
-                None => Outcome::wrong_kind(validation.ticket),
-            };
-            (outcome, Some(Recalled::from(*granted)))
-        }
+        Err(NotConsumed::Undecided) => (Outcome::undecided(), None),
+        Ok(ticket) => (
+            check_ticket(context, validation, &claim, &ticket).await,
+            Some(ticket.describe()),
+        ),
     }
 }
 
@@ -209,38 +204,32 @@ async fn check_ticket(
     context: &RequestContext<'_>,
     validation: &Validation<'_>,
     claim: &ClaimRequest<'_>,
-    grant: &TicketContent<'_>,
-    granted: &Granted,
+    ticket: &ConsumedTicket,
 ) -> Outcome {
-    if !service_url::is_same(grant.service, validation.service) {
-        let why = format!("issued for {}", short(grant.service));
-        return Outcome::other_service().because(why);
+    let Some(content) = TicketContent::of(ticket.payload(), validation.accepts) else {
+        return Outcome::wrong_kind(validation.ticket);
+    };
+    if !service_url::is_same(content.service, validation.service) {
+        return Outcome::other_service().because(format!("issued for {}", short(content.service)));
     }
-    if validation.renew && !grant.from_new_login {
+    if validation.renew && !content.from_new_login {
         return Outcome::not_from_new_login(validation.ticket);
     }
-    // The definition may have changed since the ticket was issued, and the current one counts.
-    let told = granted.principal();
-    let Some((registered, url)) = find_service(context, grant, validation) else {
+    let Some((service, url)) = find_service(context, &content, validation) else {
         return Outcome::unauthorized(Reason::NotRegistered).because("no definition covers it");
     };
-    let judged = match &granted.payload {
-        // Behind a service nobody can show a factor again, so it counts as long as the session.
-        Payload::Pt(_) => &granted.session.principal,
-        _ => &*told,
+    let authorized = match ticket.authorize(context, service) {
+        Ok(authorized) => authorized,
+        Err(denial) => return Outcome::unauthorized(denial.reason()).because(denial.to_string()),
     };
-    let access = context.access(&registered, judged, &granted.session.handler);
-    if access != Access::Granted {
-        return Outcome::unauthorized(reason_for(access)).because(access.as_str());
-    }
-    let Some(released) = registered.release(&told, &url) else {
+    let Some(released) = authorized.user().release(&url) else {
         return Outcome::unauthorized(Reason::NoUserName)
-            .because("the person has no user name for this application");
+            .because("the user has no user name for this service");
     };
     let pgt_iou = match validation.pgt_url {
         None => None,
         Some(url) => {
-            match deliver_pgt(context, &registered, claim, granted, grant.proxies, url).await {
+            match deliver_pgt(context, claim, ticket, &authorized, content.proxies, url).await {
                 Delivery::Delivered(iou) => Some(iou.as_str().to_owned()),
                 Delivery::NotAllowed => None,
                 Delivery::Malformed => return Outcome::malformed_proxy_callback(),
@@ -250,16 +239,16 @@ async fn check_ticket(
         }
     };
     let facts = released.authentication.then_some(AuthenticationFacts {
-        long_term: granted.session.remember_me,
-        new_login: grant.from_new_login,
+        long_term: authorized.is_remembered(),
+        new_login: content.from_new_login,
     });
     Outcome::Success(Box::new(Success {
         user: released.user,
         attributes: released.attributes,
         facts,
-        authenticated_at: iso_8601(context.sso.tickets.date(granted.session.authenticated_at)),
+        authenticated_at: iso_8601(context.sso.replica.date(authorized.logged_in_at())),
         pgt_iou,
-        proxies: grant.proxies.to_vec(),
+        proxies: content.proxies.to_vec(),
     }))
 }
 
@@ -267,12 +256,12 @@ async fn check_ticket(
 /// different spellings of the URL; then the same definition must match both.
 fn find_service(
     context: &RequestContext<'_>,
-    grant: &TicketContent<'_>,
+    content: &TicketContent<'_>,
     validation: &Validation<'_>,
 ) -> Option<(Arc<RegisteredService>, String)> {
-    let url = ServiceUrl::parse(grant.service).ok()?;
+    let url = ServiceUrl::parse(content.service).ok()?;
     let registered = context.sso.services.cas_service(&url)?;
-    if validation.service != grant.service {
+    if validation.service != content.service {
         let presented = ServiceUrl::parse(validation.service).ok()?;
         (context.sso.services.cas_service(&presented)?.id == registered.id).then_some(())?;
     }

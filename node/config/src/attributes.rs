@@ -68,6 +68,9 @@ pub struct AttributeSource {
     pub optional: bool,
 }
 
+/// Most bytes of attributes in one session, because every node keeps all sessions in memory.
+pub const SESSION_ATTRIBUTES_MAX: usize = 32 * 1024;
+
 /// What happens to an attribute that a person has already.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use castor_proto::ticket::Principal;
 use unicode_normalization::UnicodeNormalization as _;
 
 use super::schema::section;
@@ -51,15 +50,9 @@ pub enum Operator {
 }
 
 impl Operator {
-    /// Whether a person is meant.
-    pub fn is(&self, person: &Principal) -> bool {
-        match self {
-            Self::Named(name) => composed(name) == composed(&person.id),
-            Self::With { attribute, value } => person
-                .attributes
-                .iter()
-                .any(|(name, values)| name == attribute && values.contains(value)),
-        }
+    /// Whether this entry is this user name.
+    pub fn has_name(&self, user: &str) -> bool {
+        matches!(self, Self::Named(name) if composed(name) == composed(user))
     }
 }
 

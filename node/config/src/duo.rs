@@ -36,8 +36,6 @@ const CLIENT_SECRET_CHARS: usize = 40;
 impl FactorsDuo {
     /// The usual id of Duo in definitions and sessions.
     pub const ID: &str = "mfa-duo";
-    /// The attribute of a session that applications let in while Duo did not answer.
-    pub const EXCUSED: &str = "castorWithoutDuo";
 
     /// Whether people can be sent to Duo.
     pub fn is_set_up(&self) -> bool {

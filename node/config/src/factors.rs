@@ -1,7 +1,6 @@
 //! `[factors]`: second factors.
 
 use castor_proto::ids::NodeName;
-use castor_proto::ticket::Principal;
 
 use super::console::Operator;
 use super::duo::FactorsDuo;
@@ -76,20 +75,9 @@ const VOTERS_MAX: usize = 5;
 const EVERYBODY: [&str; 5] = ["all", "any", "everybody", "everyone", "users"];
 
 impl Factors {
-    /// The attribute of a session that has the ids of its factors.
-    pub const CONTEXT: &str = "authnContextClass";
-    /// The attribute of a session whose factor was an earlier one in the same browser.
-    pub const REMEMBERED: &str = "isFromTrustedMultifactorAuthentication";
-
     /// Whether factors count no more that were shown so many milliseconds ago.
     pub fn are_old(&self, age_ms: u64) -> bool {
         age_ms > self.counts_for.as_millis()
-    }
-
-    /// Takes the factors out of the attributes of a session.
-    pub fn forget(attributes: &mut Vec<(String, Vec<String>)>) {
-        let marks = [Self::CONTEXT, Self::REMEMBERED, FactorsDuo::EXCUSED];
-        attributes.retain(|(name, _)| !marks.contains(&name.as_str()));
     }
 
     /// Notes values that do not fit together.
@@ -140,12 +128,5 @@ impl Factors {
     pub fn begins_in(&self, now: u64) -> u64 {
         self.demanded_from
             .map_or(0, |from| from.0.saturating_sub(now))
-    }
-
-    /// Whether somebody needs a second factor for every application, at the latest from `demanded_from` on.
-    pub fn is_demanded_of(&self, person: &Principal) -> bool {
-        let is_everybody = |one: &Operator| matches!(one, Operator::Named(name) if name == "*");
-        let mut named = self.demanded_of.iter();
-        named.any(|one| is_everybody(one) || one.is(person))
     }
 }

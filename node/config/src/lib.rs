@@ -53,7 +53,7 @@ use std::path::{Path, PathBuf};
 
 use castor_proto::ids::NodeName;
 
-pub use attributes::{AttributeSource, AttributeSources, Merge};
+pub use attributes::{AttributeSource, AttributeSources, Merge, SESSION_ATTRIBUTES_MAX};
 pub use audit::Audit;
 pub use authn::{Authn, AuthnFile, AuthnPassword, AuthnThrottle};
 pub use cluster::Cluster;

@@ -1,7 +1,5 @@
 //! `[passkeys]`: signing in without a password.
 
-use castor_proto::ticket::Principal;
-
 use super::Config;
 use super::console::Operator;
 use super::schema::{Reader, section};
@@ -24,13 +22,6 @@ impl Passkeys {
     /// Whether anybody may use one.
     pub fn is_on(&self) -> bool {
         !self.allowed.is_empty()
-    }
-
-    /// Whether this person may.
-    pub fn allows(&self, person: &Principal) -> bool {
-        let is_everybody = |one: &Operator| matches!(one, Operator::Named(name) if name == "*");
-        let mut named = self.allowed.iter();
-        named.any(|one| is_everybody(one) || one.is(person))
     }
 
     /// Notes what passkeys need of other keys.

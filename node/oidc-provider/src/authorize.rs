@@ -81,6 +81,9 @@ impl Oidc {
             Ok(registered) => registered,
             Err(refused) => return context.refuse(&refused),
         };
+        if let Err(refused) = context.check_open(&sender.redirect_uri, &registered) {
+            return context.refuse(&refused);
+        }
         if !context.sso.receives() {
             return context.error(ErrorKind::Unready);
         }
@@ -118,7 +121,7 @@ impl Oidc {
         request: Request,
     ) -> Result<Request, Error> {
         // An older node has no endpoint for the code.
-        if !context.sso.tickets.is_read_by_all(OPENID_CONNECT) {
+        if !context.sso.replica.is_read_by_all(OPENID_CONNECT) {
             return Err(Error::TemporarilyUnavailable);
         }
         let terms = registered.oidc.as_ref().ok_or(Error::UnauthorizedClient)?;
@@ -153,7 +156,7 @@ impl Oidc {
             sender,
             force: request.prompt.login || request.prompt.select_account,
             request,
-            received: context.sso.tickets.now(),
+            received: context.sso.replica.now(),
         };
         let Some(flow) = pending.into_flow(context) else {
             let says = "OpenID Connect: the request is too long".to_owned();

@@ -16,6 +16,7 @@ use castor_config::clock;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
 use castor_services::oidc::{ClientProof, OidcTerms};
+use castor_sso::gate::ActiveClient;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_sso::sign_in::target::LoginRefusal;
 use castor_web::form::{self, Form};
@@ -25,10 +26,27 @@ use castor_web::paths::OIDC_TOKEN;
 /// How far the clock of a client may be ahead, in milliseconds.
 const AHEAD_MS: u64 = 60_000;
 
-/// A client that has proved who it is.
-pub(crate) struct Client {
-    pub(crate) registered: Arc<RegisteredService>,
-    pub(crate) terms: Arc<OidcTerms>,
+/// Why a client is not authenticated.
+#[derive(Debug, thiserror::Error)]
+enum ProofError {
+    #[error("the secret is wrong")]
+    WrongSecret,
+    #[error("the secret or the signed assertion is missing")]
+    Missing,
+    #[error("its definition wants another proof")]
+    OtherMethod,
+    #[error("the signed assertion is wrong, too old or for somebody else")]
+    WrongAssertion,
+    #[error("the signed assertion does not say when it was issued (iat)")]
+    NoIssueTime,
+    #[error("the signed assertion is too old")]
+    OldAssertion,
+    #[error("the signed assertion was used before")]
+    Replayed,
+    #[error("too many wrong secrets from this address, for {0} s")]
+    Throttled(u64),
+    #[error("its signed assertion cannot be checked now")]
+    Unavailable,
 }
 
 /// Answers `OPTIONS`: clients that run in a browser may ask from anywhere. They send no cookies.
@@ -102,7 +120,7 @@ pub(crate) fn find_client(
 pub(crate) async fn authenticate_client(
     context: &RequestContext<'_>,
     form: &Form,
-) -> Result<Client, Error> {
+) -> Result<ActiveClient, Error> {
     let header = context.headers.get(header::AUTHORIZATION);
     let header = header.map(HeaderValue::to_str).transpose();
     let header = header.map_err(|_| Error::Client)?;
@@ -119,91 +137,87 @@ pub(crate) async fn authenticate_client(
         return Err(Error::Client);
     };
     let terms = registered.oidc.clone().ok_or(Error::Client)?;
-    let id = Some(terms.client_id.as_str());
-    if let Err(says) = verify_credentials(context, &presented, &terms).await? {
-        return Err(not_authenticated(context, id, says));
+    let id = &terms.client_id;
+    if let Err(error) = verify_credentials(context, &presented, &terms).await {
+        let (reason, answer) = match error {
+            ProofError::Throttled(seconds) => (Reason::SecretThrottled, Error::Throttled(seconds)),
+            ProofError::Unavailable => (Reason::NotNow, Error::TemporarilyUnavailable),
+            _ => (Reason::WrongClient, Error::Client),
+        };
+        audit_refusal(context, id, reason, &error.to_string());
+        return Err(answer);
     }
-    Ok(Client { registered, terms })
+    ActiveClient::new(context, registered).map_err(|denial| {
+        audit_refusal(context, id, denial.reason(), &denial.to_string());
+        Error::UnauthorizedClient
+    })
 }
 
-/// Whether the client is the one that it says. The inner error says why not.
+/// Records why a client gets no tokens.
+pub(crate) fn audit_refusal(
+    context: &RequestContext<'_>,
+    client: &str,
+    reason: Reason,
+    cause: &str,
+) {
+    let why = Why::new(reason, Some(client)).saying(cause);
+    context.audit_refusal(
+        Action::TokensNotCreated,
+        None,
+        format!("{client}: {cause}"),
+        why,
+    );
+}
+
 async fn verify_credentials(
     context: &RequestContext<'_>,
     presented: &Presented,
     terms: &OidcTerms,
-) -> Result<Result<(), &'static str>, Error> {
+) -> Result<(), ProofError> {
     let (assertion, keys) = match (&presented.proof, &terms.proof) {
-        (Proof::None, ClientProof::Public) => return Ok(Ok(())),
+        (Proof::None, ClientProof::Public) => return Ok(()),
         (Proof::Secret(shown), ClientProof::Secret(own)) => {
             let is_right = shown.contain(own);
-            limit_secret_attempts(context, &terms.client_id, is_right).await?;
-            return Ok(is_right.then_some(()).ok_or("the secret is wrong"));
+            let attempt = context.sso.throttle.shown_secret(
+                &terms.client_id,
+                context.client.client.address,
+                is_right,
+            );
+            attempt
+                .await
+                .map_err(|throttled| ProofError::Throttled(throttled.seconds))?;
+            return is_right.then_some(()).ok_or(ProofError::WrongSecret);
         }
         (Proof::Assertion(assertion), ClientProof::Keys(keys)) => (assertion, keys),
-        (Proof::None, _) => return Ok(Err("the secret or the signed assertion is missing")),
-        _ => return Ok(Err("its definition wants another proof")),
+        (Proof::None, _) => return Err(ProofError::Missing),
+        _ => return Err(ProofError::OtherMethod),
     };
-    let Some(issuer) = Issuer::of(&context.sso.config.load()) else {
-        return Err(Error::TemporarilyUnavailable);
-    };
+    let issuer = Issuer::of(&context.sso.config.load()).ok_or(ProofError::Unavailable)?;
     let token = OIDC_TOKEN.map(|path| issuer.url(path));
     let audiences: Vec<&str> = std::iter::once(issuer.name.as_str())
         .chain(token.iter().map(String::as_str))
         .collect();
-    let now = clock::timestamp(context.sso.tickets.date_now());
+    let now = clock::timestamp(context.sso.replica.date_now());
     let verified = assertion.verify(&terms.client_id, keys, &audiences, now);
-    let Ok(verified) = verified else {
-        return Ok(Err(
-            "the signed assertion is wrong, too old or for somebody else",
-        ));
-    };
-    let Some(issued) = verified.issued else {
-        return Ok(Err(
-            "the signed assertion does not say when it was issued (iat)",
-        ));
-    };
+    let verified = verified.map_err(|_| ProofError::WrongAssertion)?;
+    let issued = verified.issued.ok_or(ProofError::NoIssueTime)?;
     // The same whenever the assertion is shown. Nobody remembers it for longer than that.
     let since = millis(issued).saturating_sub(AHEAD_MS);
     let until = millis(verified.expires).min(since + VALUE_LIFE_MAX_MS);
     if millis(now) >= until {
-        return Ok(Err("the signed assertion is too old"));
+        return Err(ProofError::OldAssertion);
     }
     let what = format!("{} {}", terms.client_id, verified.jti);
-    let tickets = &context.sso.tickets;
+    let tickets = &context.sso.replica;
     let attempt = &context.client.request_id;
     match tickets
         .use_value_once(what.as_bytes(), (since, until), attempt, &Deciders::Voters)
         .await
     {
-        UsedOnce::Won => Ok(Ok(())),
-        UsedOnce::Lost => Ok(Err("the signed assertion was used before")),
-        UsedOnce::Undecided => Err(Error::TemporarilyUnavailable),
+        UsedOnce::Won => Ok(()),
+        UsedOnce::Lost => Err(ProofError::Replayed),
+        UsedOnce::Undecided => Err(ProofError::Unavailable),
     }
-}
-
-/// Refuses to say whether a secret was right, after too many wrong ones from the same address.
-async fn limit_secret_attempts(
-    context: &RequestContext<'_>,
-    id: &str,
-    is_right: bool,
-) -> Result<(), Error> {
-    let address = context.client.client.address;
-    let shown = context.sso.throttle.shown_secret(id, address, is_right);
-    let Err(throttled) = shown.await else {
-        return Ok(());
-    };
-    let seconds = throttled.seconds;
-    let what = format!("{id}: too many wrong secrets from this address, for {seconds} s");
-    let why = Why::new(Reason::SecretThrottled, Some(id));
-    context.audit_refusal(Action::TokensNotCreated, None, what, why);
-    Err(Error::Throttled(seconds))
-}
-
-fn not_authenticated(context: &RequestContext<'_>, client: Option<&str>, says: &str) -> Error {
-    let what = format!("{}: {says}", client.unwrap_or("an unknown client"));
-    let why = Why::new(Reason::WrongClient, client).saying(says);
-    context.audit_refusal(Action::TokensNotCreated, None, what, why);
-    Error::Client
 }
 
 fn millis(at: Timestamp) -> u64 {

@@ -14,6 +14,7 @@ pub(crate) struct Code {
     pub(crate) ticket: String,
     pub(crate) client: String,
     pub(crate) redirect_uri: String,
+    /// Those that the client was permitted, and the user consented to.
     pub(crate) scopes: Vec<String>,
     #[serde(default, skip_serializing_if = "SingleClaims::is_empty")]
     pub(crate) claims: SingleClaims,
@@ -32,6 +33,7 @@ impl Code {
         ticket: &TicketId,
         sender: &Sender,
         request: &Request,
+        scopes: Vec<String>,
         claims: SingleClaims,
     ) -> Self {
         let essential = &request.claims.essential_acr;
@@ -44,7 +46,7 @@ impl Code {
             ticket: ticket.as_str().to_owned(),
             client: sender.client_id.clone(),
             redirect_uri: sender.redirect_uri.clone(),
-            scopes: request.scopes.clone(),
+            scopes,
             claims,
             acr: acr.clone(),
             nonce: request.nonce.clone(),

@@ -26,10 +26,12 @@ use crate::sealed::seal;
 use crate::sealed::unseal;
 use crate::single_claims::SingleClaims;
 use castor_cluster::tickets::DeviceAnswer;
+use castor_ops::audit::{Action, Reason, Why};
 use castor_services::oidc::Grant;
+use castor_sso::gate::IssuedTicket;
 use castor_sso::sign_in::login::service_info;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, set_cookie};
-use castor_sso::sign_in::target::{Granted, LoginRefusal, NoTicket, Onward, Protocol, Target};
+use castor_sso::sign_in::target::{LoginRefusal, NoTicket, Onward, Protocol, Target};
 use castor_web::flow::FlowState;
 use castor_web::form::Form;
 use castor_web::headers::Needs;
@@ -63,6 +65,9 @@ struct DeviceConsent {
     gives: String,
     /// Names this answer.
     ticket: String,
+    /// For the audit log. `None` on a page of release 0.2.
+    #[serde(default)]
+    user: Option<String>,
 }
 
 impl Sealed for DeviceConsent {
@@ -121,7 +126,7 @@ async fn accept_user_code(context: &RequestContext<'_>, form: &Form) -> Response
         return again(CodeFailure::Throttled(throttled.seconds));
     }
     let found = match &code {
-        Some(code) => context.sso.tickets.find_device_request(code.as_str()).await,
+        Some(code) => context.sso.replica.find_device_request(code.as_str()).await,
         None => Ok(None),
     };
     let Ok(found) = found else {
@@ -154,7 +159,7 @@ async fn accept_consent(context: &RequestContext<'_>, form: &Form, execution: &s
         return again(CodeFailure::Origin);
     }
     let asked = unseal::<DeviceConsent>(context, execution);
-    let now = context.sso.tickets.now();
+    let now = context.sso.replica.now();
     let Some(asked) = asked.filter(|asked| asked.typed.wanted.until > now) else {
         return again(CodeFailure::Used);
     };
@@ -169,13 +174,26 @@ async fn accept_consent(context: &RequestContext<'_>, form: &Form, execution: &s
     };
     let wanted = &asked.typed.wanted;
     let left = Duration::from_millis(wanted.until - now);
-    let answer = (&right, asked.ticket.as_str());
-    let tickets = &context.sso.tickets;
+    let tickets = &context.sso.replica;
     match tickets
-        .answer_device_request(answer, &wanted.client, said, left)
+        .answer_device_request(&right, &asked.ticket, &wanted.client, said, left)
         .await
     {
         Ok(true) => {
+            let (who, what) = (
+                asked.user.as_deref(),
+                format!("{}: a device", wanted.client),
+            );
+            if yes {
+                context.audit(Action::ConsentGiven, who, what);
+            } else {
+                context.audit_refusal(
+                    Action::ConsentDeclined,
+                    who,
+                    what,
+                    Why::new(Reason::ConsentDeclined, Some(&wanted.client)),
+                );
+            }
             let page = DevicePage::Answered { yes };
             render_page(context, StatusCode::OK, page, &Needs::default())
         }
@@ -187,7 +205,7 @@ async fn accept_consent(context: &RequestContext<'_>, form: &Form, execution: &s
 impl DeviceLogin {
     fn into_flow(self, context: &RequestContext<'_>) -> Option<FlowState> {
         let text = serde_json::to_vec(&self).ok()?;
-        let (ring, nonce) = (context.sso.tickets.keyring(), context.sso.nonce());
+        let (ring, nonce) = (context.sso.replica.keyring(), context.sso.nonce());
         let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, CONTEXT, nonce, &text).ok()?;
         Some(FlowState {
             service: Some(format!("{SERVICE}{}", sealed.to_text())),
@@ -197,7 +215,7 @@ impl DeviceLogin {
 
     fn open(text: &str, context: &RequestContext<'_>) -> Option<Self> {
         let sealed = SealedValue::from_text(text).ok()?;
-        let ring = context.sso.tickets.keyring();
+        let ring = context.sso.replica.keyring();
         let opened = sealed.open(&ring, Purpose::LoginFlow, CONTEXT).ok()?;
         serde_json::from_slice(&opened.plaintext).ok()
     }
@@ -214,7 +232,7 @@ impl Protocol for Devices {
         let left = |typed: &DeviceLogin| {
             let until = typed.wanted.until;
             until
-                .checked_sub(context.sso.tickets.now())
+                .checked_sub(context.sso.replica.now())
                 .filter(|left| *left > 0)
         };
         let Some((typed, left)) = typed.and_then(|typed| left(&typed).map(|left| (typed, left)))
@@ -244,15 +262,21 @@ impl Protocol for Devices {
 }
 
 impl Onward for DeviceLogin {
-    fn send(&self, context: &RequestContext<'_>, granted: &Granted<'_>) -> Response {
-        let ticket = granted.ticket.as_str().to_owned();
+    fn send(&self, context: &RequestContext<'_>, issued: &IssuedTicket<'_>) -> Response {
+        let (ticket, user) = (issued.id.as_str().to_owned(), issued.authorized.user());
+        let disclosure = describe_release(context, user, &self.wanted.scopes, &[]);
         let gives = seal(
             context,
             &Code {
                 ticket: ticket.clone(),
                 client: self.wanted.client.clone(),
                 redirect_uri: NOWHERE.to_owned(),
-                scopes: self.wanted.scopes.clone(),
+                scopes: user
+                    .service()
+                    .oidc
+                    .as_ref()
+                    .map(|terms| terms.permitted(&self.wanted.scopes))
+                    .unwrap_or_default(),
                 claims: SingleClaims::default(),
                 acr: Vec::new(),
                 nonce: None,
@@ -266,26 +290,25 @@ impl Onward for DeviceLogin {
                     typed: self.clone(),
                     gives: gives.to_string(),
                     ticket,
+                    user: Some(user.name().to_owned()),
                 },
             )
         });
         let Some(execution) = question else {
             return context.error(ErrorKind::Failed);
         };
-        let service = service_info(&granted.target.registered);
+        let service = service_info(user.service());
         let needs = Needs {
             picture: service.logo.clone(),
             ..Needs::default()
         };
         let cookie = proof::may_need(context.headers, false).then(|| proof::cookie(&execution));
-        let (registered, person) = (&granted.target.registered, &granted.session.tgt.principal);
-        let learns = describe_release(context, registered, (&self.wanted.scopes, &[]), person);
         let page = DevicePage::Question(Box::new(DeviceQuestion {
             execution: execution.to_string(),
             service,
             code: self.code.clone(),
-            username: person.id.clone(),
-            facts: learns.map(|learns| learns.attributes).unwrap_or_default(),
+            username: user.name().to_owned(),
+            facts: disclosure.map(|shown| shown.attributes).unwrap_or_default(),
         }));
         let mut response = render_page(context, StatusCode::OK, page, &needs);
         set_cookie(&mut response, cookie.flatten());

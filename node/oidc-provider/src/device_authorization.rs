@@ -17,19 +17,22 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::Oidc;
+use crate::client::audit_refusal;
 use crate::client::authenticate_client;
 use crate::client::json_response;
-use crate::client::{Client, read_form};
-use crate::client_credentials::grant_not_allowed;
+use crate::client::read_form;
 use crate::issuer::Issuer;
 use crate::sealed::Sealed;
 use crate::sealed::seal;
 use crate::sealed::unseal;
+use crate::token::IssuedTokens;
 use crate::token::refuse_client;
-use crate::token::{IssuedTokens, OPENID};
 use castor_cluster::tickets::{DeviceAnswer, TicketError};
+use castor_ops::audit::Reason;
+use castor_services::oidc::OFFLINE_ACCESS;
+use castor_services::oidc::OPENID;
 use castor_services::oidc::{ClientProof, Grant as GrantType};
-use castor_sso::consents::LASTING;
+use castor_sso::gate::ActiveClient;
 use castor_sso::sign_in::OTHER_GRANTS;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::form::Form;
@@ -43,6 +46,8 @@ const LIFE_S: u32 = 300;
 const LIFE_MAX_S: u32 = 1_800;
 /// Seconds between two questions of a device.
 const INTERVAL_S: u64 = 5;
+/// Longest `scope`, in bytes. The cluster stores it for anybody who knows the id of a public client.
+const SCOPES_MAX: usize = 1_024;
 /// Other devices may show the same code. A third one in a row does not.
 const ATTEMPTS: usize = 3;
 
@@ -86,16 +91,27 @@ impl Oidc {
 
     async fn codes(&self, context: &RequestContext<'_>, form: &Form) -> Result<Value, Error> {
         let client = authenticate_client(context, form).await?;
-        let (terms, sso) = (&client.terms, context.sso);
-        may_use_devices(context, &client)?;
+        let (terms, sso) = (client.terms(), context.sso);
+        check_device_grant(context, &client)?;
         if matches!(terms.proof, ClientProof::Public) {
             let admitted = sso.throttle.admit_device(context.client.client.address);
             admitted.map_err(|throttled| Error::Throttled(throttled.seconds))?;
         }
         let scopes = form.one("scope").ok().flatten().unwrap_or_default();
-        let scopes = scopes.split_whitespace();
+        if scopes.len() > SCOPES_MAX {
+            audit_refusal(
+                context,
+                client.id(),
+                Reason::WrongTokenRequest,
+                "its scopes are too long",
+            );
+            return Err(Error::Scope);
+        }
+        let scopes = scopes
+            .split_whitespace()
+            .filter(|scope| terms.permits(scope));
         // Strangers send users codes, and hope for a yes. What they get must end with the session.
-        let scopes = scopes.filter(|scope| *scope != LASTING);
+        let scopes = scopes.filter(|scope| *scope != OFFLINE_ACCESS);
         let scopes: Vec<String> = scopes.map(str::to_owned).collect();
         let is_openid = terms.has_openid && scopes.iter().any(|scope| scope == OPENID);
         // Nobody shall type a password for nothing.
@@ -107,7 +123,7 @@ impl Oidc {
         let wanted = DeviceRequest {
             client: terms.client_id.clone(),
             scopes,
-            until: sso.tickets.now() + u64::from(life_s) * 1000,
+            until: sso.replica.now() + u64::from(life_s) * 1000,
         };
         let (user_code, right) = store_request(context, &wanted, life).await?;
         let device_code = DeviceCode {
@@ -130,25 +146,25 @@ impl Oidc {
     pub(crate) async fn poll_device(
         &self,
         context: &RequestContext<'_>,
-        client: &Client,
+        client: &ActiveClient,
         shown: &str,
     ) -> Result<IssuedTokens, Error> {
         let code = unseal::<DeviceCode>(context, shown).ok_or(Error::Grant)?;
         let right = TicketId::parse(&code.right).map_err(|_| Error::Grant)?;
-        if code.client != client.terms.client_id {
+        if code.client != client.id() {
             return Err(Error::Grant);
         }
-        may_use_devices(context, client)?;
-        let now = context.sso.tickets.now();
+        check_device_grant(context, client)?;
+        let now = context.sso.replica.now();
         if code.until <= now {
             return Err(Error::ExpiredToken);
         }
         if self.polls.is_early(&right, now) {
             return Err(Error::SlowDown);
         }
-        match context.sso.tickets.find_device_answer(&right).await {
+        match context.sso.replica.find_device_answer(&right).await {
             Some(DeviceAnswer::Yes(code)) => {
-                self.exchange_code(context, client, &code, (Some(NOWHERE), None))
+                self.exchange_code(context, client, &code, Some(NOWHERE), None)
                     .await
             }
             Some(DeviceAnswer::No) => Err(Error::AccessDenied),
@@ -158,20 +174,20 @@ impl Oidc {
     }
 }
 
-fn may_use_devices(context: &RequestContext<'_>, client: &Client) -> Result<(), Error> {
-    if !client.terms.grants.contains(&GrantType::DeviceCode) {
-        let says = "supportedGrantTypes of its definition does not name device_code";
-        return Err(grant_not_allowed(context, client, says));
-    }
-    if !client.registered.is_open(&context.access_request()) {
-        return Err(grant_not_allowed(
-            context,
-            client,
-            "its definition is closed",
-        ));
-    }
+fn check_device_grant(context: &RequestContext<'_>, client: &ActiveClient) -> Result<(), Error> {
+    client
+        .check_grant_type(context, GrantType::DeviceCode)
+        .map_err(|denial| {
+            audit_refusal(
+                context,
+                client.id(),
+                Reason::GrantNotAllowed,
+                &denial.to_string(),
+            );
+            Error::UnauthorizedClient
+        })?;
     // An older node has no page for the code.
-    match context.sso.tickets.is_read_by_all(OTHER_GRANTS) {
+    match context.sso.replica.is_read_by_all(OTHER_GRANTS) {
         true => Ok(()),
         false => Err(Error::TemporarilyUnavailable),
     }
@@ -186,7 +202,7 @@ async fn store_request(
     let about = serde_json::to_string(wanted).map_err(|_| Error::TemporarilyUnavailable)?;
     for _ in 0..ATTEMPTS {
         let code = UserCode::new(u128::from_le_bytes(context.sso.rng.bytes()));
-        let tickets = &context.sso.tickets;
+        let tickets = &context.sso.replica;
         let kept = tickets.store_device_request(code.as_str(), &wanted.client, about.clone(), life);
         match kept.await {
             Ok(Some(right)) => return Ok((code, right)),

@@ -1,12 +1,12 @@
 //! What a client is about to learn, for the page that asks whether it may.
 
-use castor_proto::ticket::Principal;
 use serde_json::Value;
 
-use crate::single_claims::told_with;
+use crate::claims::release_claims;
 use castor_services::RegisteredService;
-use castor_services::oidc::{Grant, Subject};
-use castor_sso::consents::{Disclosure, LASTING};
+use castor_services::oidc::Subject;
+use castor_services::user_view::UserView;
+use castor_sso::consents::Disclosure;
 use castor_sso::sign_in::request::RequestContext;
 
 /// The claims with the name of a user, and what stands for it if the client gets a pseudonym.
@@ -26,29 +26,26 @@ pub(crate) fn needs_consent(context: &RequestContext<'_>, registered: &Registere
 /// What the client learns about this user with these scopes and single claims.
 pub(crate) fn describe_release(
     context: &RequestContext<'_>,
-    registered: &RegisteredService,
-    (scopes, single): (&[String], &[String]),
-    person: &Principal,
+    user: UserView<'_>,
+    scopes: &[String],
+    single: &[String],
 ) -> Option<Disclosure> {
-    let terms = registered.oidc.as_ref()?;
-    let told = told_with(context, registered, person, (scopes, single))?;
+    let terms = user.service().oidc.as_ref()?;
+    let released = release_claims(context, user, scopes, single)?;
     let name = match &terms.subject {
         Subject::Public => SUBJECT,
         Subject::Pairwise { .. } => PSEUDONYM,
     };
-    let subject = vec![told.subject];
-    let claims = told.claims.iter();
+    let subject = vec![released.subject];
+    let claims = released.claims.iter();
     let claims = claims.map(|(name, value)| (name.clone(), values(value)));
     // Most clients get the user name twice.
     let others = claims.filter(|(name, values)| name != USER_NAME || *values != subject);
     let mut attributes: Vec<_> = others.collect();
     attributes.insert(0, (name.to_owned(), subject));
-    let lasts = terms.grants.contains(&Grant::RefreshToken);
-    let scopes = terms.allowed(scopes).into_iter();
-    let scopes = scopes.filter(|scope| lasts || *scope != LASTING);
     Some(Disclosure {
         application: terms.client_id.clone(),
-        scopes: scopes.map(str::to_owned).collect(),
+        scopes: terms.permitted(scopes).into_iter().collect(),
         attributes,
         asks_again: false,
     })

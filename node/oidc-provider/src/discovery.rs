@@ -9,13 +9,13 @@ use castor_signing::KeyKind;
 use http::{HeaderValue, StatusCode, header};
 
 use crate::Oidc;
+use crate::claims::claim_names;
 use crate::client::json_response;
 use crate::issuer::Issuer;
 use crate::keys::{published, signing};
-use crate::person::claim_names;
-use crate::token::OPENID;
 use castor_services::contexts::CONTEXTS;
-use castor_sso::consents::LASTING;
+use castor_services::oidc::OFFLINE_ACCESS;
+use castor_services::oidc::OPENID;
 use castor_sso::sign_in::request::HttpRequest;
 use castor_web::pages::ErrorKind;
 use castor_web::paths::{
@@ -67,7 +67,7 @@ pub(crate) async fn get(Extension(oidc): Extension<Oidc>, received: HttpRequest)
         scopes: std::iter::once(OPENID)
             .chain(scopes)
             .chain(own.keys().map(String::as_str))
-            .chain([LASTING])
+            .chain([OFFLINE_ACCESS])
             .map(str::to_owned)
             .collect(),
         claims: claims.map(str::to_owned).collect(),

@@ -7,18 +7,17 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use crate::Oidc;
+use crate::bearer::{Bearer, BearerError, authorize_bearer};
+use crate::claims::release_claims;
 use crate::client::authenticate_client;
 use crate::client::json_response;
 use crate::client::read_form;
 use crate::client_credentials::ClientToken;
-use crate::client_credentials::introspect_own;
-use crate::person::claim_names;
 use crate::sealed::unseal;
 use crate::sealed::{AccessToken, RefreshToken};
 use crate::token::refuse_client;
-use crate::userinfo::TokenRefusal;
-use crate::userinfo::live_token;
 use castor_services::oidc::ClientProof;
+use castor_sso::gate;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::form::Form;
 
@@ -44,34 +43,40 @@ pub(crate) async fn revoke(_: Extension<Oidc>, mut received: HttpRequest) -> Res
 
 async fn introspect(context: &RequestContext<'_>, form: &Form) -> Result<Value, Error> {
     let client = authenticate_client(context, form).await?;
-    if matches!(client.terms.proof, ClientProof::Public) {
+    if matches!(client.terms().proof, ClientProof::Public) {
         return Err(Error::Client);
     }
     let unknown = json!({ "active": false });
     let Ok(Some(token)) = form.one("token") else {
         return Ok(unknown);
     };
-    if let Some(told) = introspect_own(context, token) {
-        return Ok(told);
-    }
-    let live = match live_token(context, token).await {
-        Ok(live) => live,
-        Err(TokenRefusal::Token) => return Ok(unknown),
-        Err(TokenRefusal::NotNow) => return Err(Error::TemporarilyUnavailable),
-    };
-    let (token, registered) = (live.token, live.registered);
-    let principal = &live.session.tgt.principal;
-    let Some(told) = registered.tell(principal, &token.scopes, &claim_names(context)) else {
-        return Ok(unknown);
-    };
-    Ok(json!({
-        "active": true,
-        "sub": told.subject,
-        "client_id": token.client,
-        "scope": token.scopes.join(" "),
-        "token_type": "Bearer",
-        "exp": context.sso.tickets.date(token.until) / 1000,
-    }))
+    let seconds = |time| context.sso.replica.date(time) / 1000;
+    Ok(match authorize_bearer(context, token).await {
+        Err(BearerError::Invalid) => unknown,
+        Err(BearerError::Unavailable) => return Err(Error::TemporarilyUnavailable),
+        Ok(Bearer::Client(token, authorized)) => json!({
+            "active": true,
+            "sub": token.client,
+            "client_id": token.client,
+            "scope": authorized.scopes.join(" "),
+            "token_type": "Bearer",
+            "iat": seconds(token.since),
+            "exp": seconds(token.until),
+        }),
+        Ok(Bearer::User(token, grant)) => {
+            match release_claims(context, grant.authorized.user(), &grant.scopes, &[]) {
+                None => unknown,
+                Some(released) => json!({
+                    "active": true,
+                    "sub": released.subject,
+                    "client_id": token.client,
+                    "scope": grant.scopes.join(" "),
+                    "token_type": "Bearer",
+                    "exp": seconds(token.until),
+                }),
+            }
+        }
+    })
 }
 
 async fn revoke_token(context: &RequestContext<'_>, form: &Form) -> Result<(), Error> {
@@ -86,10 +91,10 @@ async fn revoke_token(context: &RequestContext<'_>, form: &Form) -> Result<(), E
     let found = access
         .or_else(|| refresh().map(|token| (token.client, token.grant)))
         .or_else(|| own().map(|token| (token.client, token.grant)));
-    let own = found.filter(|(owner, _)| *owner == client.terms.client_id);
+    let own = found.filter(|(owner, _)| *owner == client.id());
     let Some(grant) = own.and_then(|(_, grant)| grant.grant()) else {
         return Ok(());
     };
-    let ended = context.sso.tickets.end_grant(grant).await;
+    let ended = gate::revoke(context, &client, grant).await;
     ended.map_err(|_| Error::TemporarilyUnavailable)
 }

@@ -54,6 +54,7 @@ pub(crate) fn signing(keys: &[Key], kind: KeyKind) -> Option<&Key> {
 /// What clients can learn.
 pub(crate) fn published(keys: &[Key]) -> Vec<Jwk> {
     let public = |key: &Key| Jwk {
+        issuer: None,
         kid: Some(key.kid.clone()),
         key: key.private.public().clone(),
     };

@@ -14,13 +14,15 @@
 //! An authorization request is checked once and sealed into a text (`request`), which the login page carries as its `service`, so
 //! any node can go on. The authorization `code` is a service ticket, sealed together with what the client asked for. So it is
 //! used once like every ticket, and is good for nothing at `/serviceValidate`. Access and refresh tokens are sealed, too
-//! (`sealed`): any node opens them, and looks at the session.
+//! (`sealed`): any node opens them, and [`castor_sso::gate`] decides what they are worth.
 //!
 //! `client_credentials` has the tokens that clients get for themselves. `client` finds out which client sends a
-//! request, `person` and `single_claims` say what it learns, `disclosure` what users are asked about that, and `keys` has the
+//! request, `claims` and `single_claims` say what it learns, `disclosure` what users are asked about that, and `keys` has the
 //! keys that sign.
 
 mod authorize;
+mod bearer;
+mod claims;
 mod client;
 mod client_credentials;
 mod code;
@@ -32,8 +34,6 @@ mod introspect;
 mod issuer;
 mod keys;
 mod logout;
-mod offline;
-mod person;
 mod request;
 mod sealed;
 mod single_claims;

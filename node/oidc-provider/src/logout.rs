@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::Oidc;
 use crate::authorize::apply_ui_locales;
+use crate::claims::release_claims;
 use crate::client::read_form;
 use crate::issuer::Issuer;
 use crate::keys::{published, signing};
 use crate::sealed::Sealed;
 use crate::sealed::seal;
 use crate::sealed::unseal;
-use crate::single_claims::told_with;
 use crate::token::derive_sid;
 use castor_cluster::tickets::{Found, began_in};
 use castor_config::Config;
@@ -27,11 +27,12 @@ use castor_ops::outbound::{Posted, Reach};
 use castor_services::RegisteredService;
 use castor_services::definition::LogoutType;
 use castor_services::oidc::names;
+use castor_sso::gate::{self, ActiveClient};
 use castor_sso::sign_in::POSTED_LOGOUT;
 use castor_sso::sign_in::front_logout::Last;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_sso::slo::{ApplicationVisit, Carrier, Letter, Letters, NoLetter};
-use castor_web::form::{self, Form};
+use castor_web::form::{self, Form, FormError};
 use castor_web::headers;
 use castor_web::pages::ErrorKind;
 use castor_web::purpose;
@@ -49,6 +50,23 @@ struct LogoutRequest {
     hint: Option<(String, String)>,
     /// Where the browser goes in the end: an address of the client, with its state.
     next: Option<String>,
+}
+
+/// Why a logout does not lead back to the client.
+#[derive(Debug, thiserror::Error)]
+enum LogoutError {
+    #[error(transparent)]
+    Form(#[from] FormError),
+    #[error("id_token_hint is no id token that a published key has signed")]
+    Hint,
+    #[error("client_id and id_token_hint name different applications")]
+    OtherClient,
+    #[error("the application must send id_token_hint or client_id")]
+    NoClient,
+    #[error("the application has no definition, or is disabled")]
+    UnknownClient,
+    #[error("the definition of {0} must cover its post_logout_redirect_uri")]
+    RedirectUri(String),
 }
 
 impl Sealed for LogoutRequest {
@@ -78,7 +96,7 @@ pub(crate) async fn end(Extension(oidc): Extension<Oidc>, mut received: HttpRequ
     let head = &received.head;
     if head.method == Method::POST
         && context.presented().held().is_none()
-        && context.sso.tickets.is_read_by_all(POSTED_LOGOUT)
+        && context.sso.replica.is_read_by_all(POSTED_LOGOUT)
     {
         // Browsers may keep the cookie back when another site posts a form. They send it after a redirect.
         return match seal(&context, &request) {
@@ -102,53 +120,55 @@ pub(crate) async fn end(Extension(oidc): Extension<Oidc>, mut received: HttpRequ
 /// Whether there may be a session, and no client has proven that it means this user. Any site can send a browser here.
 async fn must_confirm(context: &RequestContext<'_>, request: &LogoutRequest) -> bool {
     let session = match context.presented().held() {
-        Some(id) => context.sso.tickets.session(id).await,
+        Some(id) => gate::find_session(context, id).await,
         None => Found::Gone,
     };
     let session = match session {
-        Found::Live(session) => session,
+        Found::Live(session) | Found::Idle(session) => session,
         Found::Gone => return false,
         Found::Unplaced | Found::Undecided => return true,
     };
     // Not by `sid`: that changes when a user types the password again.
     !request.hint.as_ref().is_some_and(|(client, subject)| {
-        let client = context.sso.services.client(client);
-        let told = client
-            .and_then(|client| told_with(context, &client, &session.tgt.principal, (&[], &[])));
-        told.is_some_and(|told| told.subject == *subject)
+        let released = find_active_client(context, client).and_then(|client| {
+            release_claims(context, session.name_at(client.service()), &[], &[])
+        });
+        released.is_some_and(|released| released.subject == *subject)
     })
 }
 
+fn find_active_client(context: &RequestContext<'_>, id: &str) -> Option<ActiveClient> {
+    ActiveClient::new(context, context.sso.services.client(id)?).ok()
+}
+
 impl Oidc {
-    /// Checks a request. The id token in it may have expired. The error is for operators.
+    /// Checks a request. The id token in it may have expired.
     fn read_logout(
         &self,
         context: &RequestContext<'_>,
         asked: &Form,
-    ) -> Result<LogoutRequest, String> {
-        let given = |name| asked.one(name).map_err(|error| error.to_string());
+    ) -> Result<LogoutRequest, LogoutError> {
+        let given = |name| asked.one(name);
         let hint = given("id_token_hint")?.map(|hint| {
             let hint = self.read_hint(hint);
-            hint.ok_or("id_token_hint is no id token that a published key has signed")
+            hint.ok_or(LogoutError::Hint)
         });
         let hint = hint.transpose()?;
         let proven = hint.as_ref().map(|(client, _)| client.as_str());
         let named = given("client_id")?;
         if proven.zip(named).is_some_and(|(one, other)| one != other) {
-            return Err("client_id and id_token_hint name different applications".to_owned());
+            return Err(LogoutError::OtherClient);
         }
         let Some(uri) = given("post_logout_redirect_uri")? else {
             return Ok(LogoutRequest { hint, next: None });
         };
         let id = proven.or(named);
-        let id = id.ok_or("the application must send id_token_hint or client_id")?;
-        let client = context.sso.services.client(id);
-        let client = client.ok_or("the application has no definition")?;
+        let id = id.ok_or(LogoutError::NoClient)?;
+        let client = find_active_client(context, id).ok_or(LogoutError::UnknownClient)?;
+        let client = client.service();
         let is_own = client.logout_urls.iter().any(|url| url == uri);
         if !(is_own && redirect_uri::check(uri).is_ok() || client.takes_redirect_uri(uri)) {
-            return Err(format!(
-                "the definition of {id} must cover its post_logout_redirect_uri"
-            ));
+            return Err(LogoutError::RedirectUri(id.to_owned()));
         }
         let state = given("state")?.map(|state| ("state", state.to_owned()));
         let next = Some(add_query(uri, state.as_slice()));
@@ -187,7 +207,7 @@ impl Letters for Oidc {
                 carrier: Carrier::Frame,
             });
         }
-        let told = service.tell(visit.principal, &[], &names(&config.oidc));
+        let released = visit.user.claims(&[], &[], &names(&config.oidc));
         let token = LogoutToken {
             issuer,
             client_id: &terms.client_id,
@@ -195,7 +215,7 @@ impl Letters for Oidc {
             expires: visit.now + TOKEN_LIFE,
             jti: &visit.id,
             session: Some(&session),
-            subject: told.as_ref().map(|told| told.subject.as_str()),
+            subject: released.as_ref().map(|released| released.subject.as_str()),
         };
         let keys = self.keys.load();
         let key = signing(&keys, terms.signing).ok_or_else(|| not_now("no key signs"))?;

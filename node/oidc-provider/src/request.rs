@@ -10,26 +10,25 @@ use castor_oidc::authorization::{Answer, Error, Request, Sender};
 use castor_proto::ids::WallMs;
 use castor_proto::seal::Purpose;
 use castor_proto::seal::aead::SealedValue;
-use castor_proto::ticket::Principal;
 use serde::{Deserialize, Serialize};
 
 use crate::Oidc;
+use crate::claims::acr;
+use crate::claims::release_claims;
 use crate::client::find_client;
 use crate::code::Code;
 use crate::disclosure::{describe_release, needs_consent};
 use crate::issuer::Issuer;
-use crate::person::acr;
-use crate::person::claim_names;
 use crate::sealed::seal;
 use crate::single_claims::SingleClaims;
-use crate::single_claims::told_with;
 use castor_services::RegisteredService;
 use castor_services::contexts::{Context, without_passkeys};
 use castor_services::factors::Factor;
-use castor_services::upstream;
+use castor_services::user_view::UserView;
 use castor_sso::consents::Disclosure;
+use castor_sso::gate::IssuedTicket;
 use castor_sso::sign_in::request::RequestContext;
-use castor_sso::sign_in::target::{Granted, LoginRefusal, NoTicket, Onward, Protocol, Target};
+use castor_sso::sign_in::target::{LoginRefusal, NoTicket, Onward, Protocol, Target};
 use castor_web::flow::FlowState;
 use castor_web::pages::ErrorKind;
 
@@ -68,7 +67,7 @@ impl AuthorizationRequest {
     /// The request as the parameters of the login page; `None` if it is too long.
     pub(crate) fn into_flow(self, context: &RequestContext<'_>) -> Option<FlowState> {
         let text = serde_json::to_vec(&self).ok()?;
-        let (ring, nonce) = (context.sso.tickets.keyring(), context.sso.nonce());
+        let (ring, nonce) = (context.sso.replica.keyring(), context.sso.nonce());
         let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, CONTEXT, nonce, &text).ok()?;
         Some(FlowState {
             service: Some(format!("{SERVICE}{}", sealed.to_text())),
@@ -79,11 +78,11 @@ impl AuthorizationRequest {
 
     fn open(token: &str, context: &RequestContext<'_>) -> Option<Self> {
         let sealed = SealedValue::from_text(token).ok()?;
-        let ring = context.sso.tickets.keyring();
+        let ring = context.sso.replica.keyring();
         let opened = sealed.open(&ring, Purpose::LoginFlow, CONTEXT);
         let read: Self = serde_json::from_slice(&opened.ok()?.plaintext).ok()?;
         let life = context.sso.config.load().web.login_flow_lifetime;
-        let (now, from) = (context.sso.tickets.now(), read.received);
+        let (now, from) = (context.sso.replica.now(), read.received);
         let is_fresh =
             from <= now.saturating_add(AHEAD_MS) && now <= from.saturating_add(life.as_millis());
         is_fresh.then_some(read)
@@ -162,13 +161,13 @@ impl Protocol for Oidc {
             Ok(registered) => registered,
             Err(refused) => return Some(Err(refused)),
         };
-        let mut apply_demands = pending.apply_demands(&registered);
+        let mut demanding = pending.apply_demands(&registered);
         let life = registered.oidc.as_ref().and_then(|terms| terms.lives.code);
-        let lifetimes = &mut Arc::make_mut(&mut apply_demands).lifetimes;
+        let lifetimes = &mut Arc::make_mut(&mut demanding).lifetimes;
         lifetimes.service_ticket = Some(life.unwrap_or(CODE_LIFE_S));
         Some(Ok(Target {
             address: pending.sender.redirect_uri.clone(),
-            registered: apply_demands,
+            registered: demanding,
             leads_to: Some(pending.sender.redirect_uri.clone()),
             renew: pending.force,
             onward: Arc::new(CodeResponder {
@@ -184,32 +183,31 @@ impl CodeResponder {
     pub(crate) fn fits(
         &self,
         context: &RequestContext<'_>,
-        person: &Principal,
-        typed: WallMs,
+        user: UserView<'_>,
+        authenticated_at: WallMs,
     ) -> bool {
         let AuthorizationRequest {
             request, received, ..
         } = &self.pending;
-        let is_recent = |most: u32| typed.saturating_add(u64::from(most) * 1000) >= *received;
+        let is_recent =
+            |most: u32| authenticated_at.saturating_add(u64::from(most) * 1000) >= *received;
         let is_meant = |subject: &String| {
-            let told = self
-                .registered
-                .tell(person, &request.scopes, &claim_names(context));
-            told.is_some_and(|told| told.subject == *subject)
+            let released = release_claims(context, user, &request.scopes, &[]);
+            released.is_some_and(|released| released.subject == *subject)
         };
         request.max_age.is_none_or(is_recent) && request.claims.subject.iter().all(is_meant)
     }
 
     /// The single claims that the client wants and gets.
-    fn single_claims(&self, context: &RequestContext<'_>, person: &Principal) -> SingleClaims {
+    fn single_claims(&self, context: &RequestContext<'_>, user: UserView<'_>) -> SingleClaims {
         let request = &self.pending.request;
         let names = request_claims(request);
         if names.is_empty() {
             return SingleClaims::default();
         }
-        let told = told_with(context, &self.registered, person, (&request.scopes, &names));
-        let told = told.map(|told| SingleClaims::among(&request.claims, &told));
-        told.unwrap_or_default()
+        let released = release_claims(context, user, &request.scopes, &names);
+        let released = released.map(|released| SingleClaims::among(&request.claims, &released));
+        released.unwrap_or_default()
     }
 }
 
@@ -219,12 +217,16 @@ fn request_claims(request: &Request) -> Vec<String> {
 }
 
 impl Onward for CodeResponder {
-    fn send(&self, context: &RequestContext<'_>, granted: &Granted<'_>) -> Response {
+    fn send(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response {
         let AuthorizationRequest {
             sender, request, ..
         } = &self.pending;
-        let (name, tgt) = (&self.registered.name, &granted.session.tgt);
-        if !self.fits(context, &tgt.principal, upstream::proved_at(tgt)) {
+        let (name, user) = (&self.registered.name, ticket.authorized.user());
+        if !self.fits(
+            context,
+            user,
+            ticket.authorized.authenticated_at().unwrap_or(0),
+        ) {
             let again = AuthorizationRequest {
                 force: true,
                 ..self.pending.clone()
@@ -236,7 +238,7 @@ impl Onward for CodeResponder {
             };
         }
         let demanded = request.claims.essential_acr.as_slice();
-        if !demanded.is_empty() && acr(demanded, &tgt.principal).is_none() {
+        if !demanded.is_empty() && acr(demanded, user).is_none() {
             return send_response(
                 context,
                 sender,
@@ -244,8 +246,17 @@ impl Onward for CodeResponder {
                 Err(Error::UnmetAuthenticationRequirements),
             );
         }
-        let claims = self.single_claims(context, &tgt.principal);
-        match seal(context, &Code::new(granted.ticket, sender, request, claims)) {
+        let claims = self.single_claims(context, user);
+        let scopes = user
+            .service()
+            .oidc
+            .as_ref()
+            .map(|terms| terms.permitted(&request.scopes))
+            .unwrap_or_default();
+        match seal(
+            context,
+            &Code::new(&ticket.id, sender, request, scopes, claims),
+        ) {
             Some(code) => send_response(context, sender, name, Ok(&code)),
             None => context.error(ErrorKind::Failed),
         }
@@ -268,16 +279,17 @@ impl Onward for CodeResponder {
     fn discloses(
         &self,
         context: &RequestContext<'_>,
-        person: &Principal,
-        typed: WallMs,
+        user: UserView<'_>,
+        authenticated_at: WallMs,
     ) -> Option<Disclosure> {
         // Whoever has to type the password first is asked afterwards.
-        if !needs_consent(context, &self.registered) || !self.fits(context, person, typed) {
+        if !needs_consent(context, &self.registered) || !self.fits(context, user, authenticated_at)
+        {
             return None;
         }
         let request = &self.pending.request;
-        let wanted = (&*request.scopes, &*request_claims(request));
-        let disclosure = describe_release(context, &self.registered, wanted, person)?;
+        let disclosure =
+            describe_release(context, user, &request.scopes, &request_claims(request))?;
         Some(Disclosure {
             asks_again: request.prompt.consent,
             ..disclosure

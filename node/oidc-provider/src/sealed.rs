@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::single_claims::SingleClaims;
 use castor_cluster::tickets::Grant;
+use castor_sso::gate::TokenOrigin;
 use castor_sso::sign_in::request::RequestContext;
 
 /// Something that is given out sealed.
@@ -54,6 +55,9 @@ pub(crate) struct AccessToken {
     pub(crate) claims: Vec<String>,
     /// Its end, in ticket time.
     pub(crate) until: u64,
+    /// `None` in a token of release 0.2.
+    #[serde(default)]
+    pub(crate) origin: Option<TokenOrigin>,
 }
 
 impl Sealed for AccessToken {
@@ -70,6 +74,9 @@ pub(crate) struct RefreshToken {
     pub(crate) claims: SingleClaims,
     /// Its place in the chain.
     pub(crate) number: u64,
+    /// `None` in a token of release 0.2.
+    #[serde(default)]
+    pub(crate) origin: Option<TokenOrigin>,
 }
 
 impl Sealed for RefreshToken {
@@ -80,7 +87,7 @@ impl Sealed for RefreshToken {
 /// one, and a request that is sent again gets the same answer.
 pub(crate) fn seal<S: Sealed>(context: &RequestContext<'_>, value: &S) -> Option<Secret> {
     let plain = serde_json::to_vec(value).ok()?;
-    let ring = context.sso.tickets.keyring();
+    let ring = context.sso.replica.keyring();
     let mut nonce = [0; NONCE_BYTES];
     let mut hasher = blake3::Hasher::new_keyed(ring.current().subkey(Purpose::Derive));
     hasher.update(S::PREFIX.as_bytes()).update(&plain);
@@ -93,7 +100,7 @@ pub(crate) fn seal<S: Sealed>(context: &RequestContext<'_>, value: &S) -> Option
 /// Opens what [`seal`] gave; `None` for anything else.
 pub(crate) fn unseal<S: Sealed>(context: &RequestContext<'_>, text: &str) -> Option<S> {
     let sealed = SealedValue::from_text(text.strip_prefix(S::PREFIX)?).ok()?;
-    let ring = context.sso.tickets.keyring();
+    let ring = context.sso.replica.keyring();
     let opened = sealed.open(&ring, Purpose::Token, S::PREFIX.as_bytes());
     serde_json::from_slice(&opened.ok()?.plaintext).ok()
 }

@@ -1,7 +1,5 @@
 //! `/oidc/oidcProfile`: tells a client about the user whose access token it shows.
 
-use std::sync::Arc;
-
 use axum::Extension;
 use axum::response::Response;
 use castor_oidc::claims::Userinfo;
@@ -9,32 +7,16 @@ use http::{HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 
 use crate::Oidc;
-use crate::client::json_response;
-use crate::client::read_form;
-use crate::client_credentials::introspect_own;
-use crate::offline::holder_now;
-use crate::sealed::AccessToken;
-use crate::sealed::unseal;
-use crate::single_claims::told_with;
-use castor_cluster::tickets::{Holder, Session};
-use castor_config::clock;
-use castor_services::RegisteredService;
-use castor_services::access::Access;
+use crate::bearer::{Bearer, BearerError, authorize_bearer};
+use crate::claims::{auth_time, release_claims};
+use crate::client::{json_response, read_form};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 
-/// What is behind an access token.
-pub(crate) struct LiveToken {
-    pub(crate) token: AccessToken,
-    pub(crate) session: Session,
-    pub(crate) registered: Arc<RegisteredService>,
-}
-
-/// Why nothing is told.
-pub(crate) enum TokenRefusal {
-    /// The token is unknown, too old, or ended with its session.
-    Token,
-    /// Another node may be able to answer.
-    NotNow,
+/// Why userinfo tells nothing.
+enum UserinfoError {
+    Token(BearerError),
+    /// The token is that of a client itself.
+    NoUser,
 }
 
 /// Answers `GET /oidc/oidcProfile`.
@@ -61,102 +43,56 @@ fn read_bearer_token<'r>(context: &RequestContext<'r>) -> Option<&'r str> {
 }
 
 async fn answer_userinfo(context: &RequestContext<'_>, token: Option<&str>) -> Response {
-    if token.is_some_and(|token| introspect_own(context, token).is_some()) {
-        return no_person(context);
-    }
-    let live = match token {
-        Some(token) => live_token(context, token).await,
-        None => Err(TokenRefusal::Token),
+    let (status, body, challenge) = match find_claims(context, token).await {
+        Ok(claims) => (StatusCode::OK, claims, None),
+        Err(UserinfoError::Token(BearerError::Invalid)) => (
+            StatusCode::UNAUTHORIZED,
+            json!({ "error": "invalid_token", "error_description": "the access token is unknown, too old or ended" }),
+            Some("Bearer error=\"invalid_token\""),
+        ),
+        Err(UserinfoError::Token(BearerError::Unavailable)) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            json!({ "error": "temporarily_unavailable" }),
+            None,
+        ),
+        // The token is valid, so another one of this kind would not help.
+        Err(UserinfoError::NoUser) => (
+            StatusCode::FORBIDDEN,
+            json!({ "error": "insufficient_scope", "error_description": "the access token is that of a client, not of a user" }),
+            Some("Bearer error=\"insufficient_scope\", scope=\"openid\""),
+        ),
     };
-    match live {
-        Ok(live) => match userinfo_claims(context, &live) {
-            Some(told) => json_response(context, StatusCode::OK, &told),
-            None => wrong_token(context),
-        },
-        Err(TokenRefusal::Token) => wrong_token(context),
-        Err(TokenRefusal::NotNow) => {
-            let says = json!({ "error": "temporarily_unavailable" });
-            json_response(context, StatusCode::SERVICE_UNAVAILABLE, &says)
-        }
+    let mut response = json_response(context, status, &body);
+    if let Some(challenge) = challenge {
+        response.headers_mut().insert(
+            header::WWW_AUTHENTICATE,
+            HeaderValue::from_static(challenge),
+        );
     }
+    response
 }
 
-/// What is behind an access token that is good now: its client is still open, and still for this user.
-pub(crate) async fn live_token(
+async fn find_claims(
     context: &RequestContext<'_>,
-    token: &str,
-) -> Result<LiveToken, TokenRefusal> {
-    let token = unseal::<AccessToken>(context, token).ok_or(TokenRefusal::Token)?;
-    if token.until <= context.sso.tickets.now() {
-        return Err(TokenRefusal::Token);
-    }
-    let grant = token.grant.grant().ok_or(TokenRefusal::Token)?;
-    let session = match holder_now(context, grant).await {
-        Holder::Live(session) => *session,
-        Holder::Gone => return Err(TokenRefusal::Token),
-        Holder::Undecided => return Err(TokenRefusal::NotNow),
+    token: Option<&str>,
+) -> Result<Value, UserinfoError> {
+    let bearer = authorize_bearer(context, token.unwrap_or_default())
+        .await
+        .map_err(UserinfoError::Token)?;
+    let Bearer::User(token, grant) = bearer else {
+        return Err(UserinfoError::NoUser);
     };
-    let registered = context.sso.services.client(&token.client);
-    let registered = registered.ok_or(TokenRefusal::Token)?;
-    let tgt = &session.tgt;
-    if context.access(&registered, &tgt.principal, &tgt.handler) != Access::Granted {
-        return Err(TokenRefusal::Token);
-    }
-    Ok(LiveToken {
-        token,
-        session,
-        registered,
-    })
-}
-
-fn userinfo_claims(context: &RequestContext<'_>, live: &LiveToken) -> Option<Value> {
-    let LiveToken {
-        token,
-        session,
-        registered,
-    } = live;
-    let terms = registered.oidc.as_ref()?;
-    let principal = &session.tgt.principal;
-    let told = told_with(
-        context,
-        registered,
-        principal,
-        (&token.scopes, &token.claims),
-    )?;
-    let auth_time = context.sso.tickets.date(session.tgt.authenticated_at);
+    let user = grant.authorized.user();
+    let released = release_claims(context, user, &grant.scopes, &token.claims);
+    let (released, terms) = released
+        .zip(user.service().oidc.as_ref())
+        .ok_or(UserinfoError::Token(BearerError::Invalid))?;
     let userinfo = Userinfo {
-        subject: &told.subject,
+        subject: &released.subject,
         client_id: &token.client,
-        service: &registered.name,
-        auth_time: clock::timestamp(auth_time),
-        person: &told.claims,
+        service: &user.service().name,
+        auth_time: auth_time(context, &grant.authorized),
+        person: &released.claims,
     };
-    Some(userinfo.claims(terms.userinfo).into())
-}
-
-fn wrong_token(context: &RequestContext<'_>) -> Response {
-    let says = json!({ "error": "invalid_token", "error_description": "the access token is unknown, too old or ended" });
-    let bearer = "Bearer error=\"invalid_token\"";
-    no_userinfo(context, StatusCode::UNAUTHORIZED, &says, bearer)
-}
-
-/// The token is good, so another one of this kind would not help.
-fn no_person(context: &RequestContext<'_>) -> Response {
-    let says = json!({ "error": "insufficient_scope", "error_description": "the access token is that of an application, not of a person" });
-    let bearer = "Bearer error=\"insufficient_scope\", scope=\"openid\"";
-    no_userinfo(context, StatusCode::FORBIDDEN, &says, bearer)
-}
-
-fn no_userinfo(
-    context: &RequestContext<'_>,
-    status: StatusCode,
-    says: &Value,
-    bearer: &'static str,
-) -> Response {
-    let mut response = json_response(context, status, says);
-    let bearer = HeaderValue::from_static(bearer);
-    response
-        .headers_mut()
-        .insert(header::WWW_AUTHENTICATE, bearer);
-    response
+    Ok(userinfo.claims(terms.userinfo).into())
 }

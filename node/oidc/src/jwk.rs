@@ -52,6 +52,8 @@ pub struct Jwk {
     pub kid: Option<String>,
     /// Verifies.
     pub key: PublicKey,
+    /// The only issuer for which it may sign. Entra ID publishes the keys of several issuers in one set.
+    pub issuer: Option<String>,
 }
 
 impl Jwk {
@@ -119,6 +121,7 @@ pub fn read_set(text: &str) -> Result<Vec<Jwk>, Error> {
         key.alg.as_ref().is_none_or(is_ours).then(|| Jwk {
             kid: key.kid.clone(),
             key: public,
+            issuer: key.issuer.as_str().map(str::to_owned),
         })
     });
     let keys: Vec<Jwk> = keys.collect();
@@ -220,6 +223,7 @@ struct RawKey {
     qi: Secret,
     /// Other programs may mean something else by it.
     state: Value,
+    issuer: Value,
 }
 
 impl RawKey {

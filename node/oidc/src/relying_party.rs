@@ -121,7 +121,7 @@ impl Expected<'_> {
     ///
     /// Nobody is signed in.
     pub fn id_token(&self, token: &str, nonce: Option<&str>) -> Result<ClaimsSet, Error> {
-        let claims = jws::verify(token, Kind::IdToken, self.keys)?;
+        let claims = self.verify(token, Kind::IdToken)?;
         let end = claims.time("exp")?.ok_or(jws::Error::Claim("exp"))?;
         self.check(&claims, end)?;
         if claims.text("nonce")? != nonce {
@@ -140,8 +140,8 @@ impl Expected<'_> {
     /// No session ends.
     pub fn logout_token(&self, token: &str) -> Result<ClaimsSet, Error> {
         // The standard only recommends a type of its own.
-        let claims = match jws::verify(token, Kind::LogoutToken, self.keys) {
-            Err(jws::Error::Type) => jws::verify(token, Kind::IdToken, self.keys),
+        let claims = match self.verify(token, Kind::LogoutToken) {
+            Err(jws::Error::Type) => self.verify(token, Kind::IdToken),
             verified => verified,
         }?;
         let issued = claims.time("iat")?.ok_or(jws::Error::Claim("iat"))?;
@@ -155,6 +155,26 @@ impl Expected<'_> {
         match claims.text("sid")?.or(claims.text("sub")?) {
             None => Err(jws::Error::Claim("sid").into()),
             Some(_) => Ok(claims),
+        }
+    }
+
+    /// Verifies the signature with a key that may sign for the issuer of the token.
+    fn verify(&self, token: &str, kind: Kind) -> Result<ClaimsSet, jws::Error> {
+        let claims = jws::verify(token, kind, self.keys)?;
+        let (issuer, tenant) = (
+            claims.text("iss")?,
+            claims.text("tid").ok().flatten().unwrap_or_default(),
+        );
+        let may_sign = |key: &&Jwk| {
+            key.issuer
+                .as_ref()
+                .is_none_or(|own| Some(&*own.replace(ANY_TENANT, tenant)) == issuer)
+        };
+        let keys: Vec<Jwk> = self.keys.iter().filter(may_sign).cloned().collect();
+        if keys.len() == self.keys.len() {
+            Ok(claims)
+        } else {
+            jws::verify(token, kind, &keys)
         }
     }
 
@@ -252,6 +272,7 @@ mod tests {
             tenants,
             client_id: "castor",
             keys: &[Jwk {
+                issuer: None,
                 kid: None,
                 key: key.public().clone(),
             }],

@@ -11,6 +11,7 @@ pub(crate) fn private_keys() -> Vec<PrivateJwk> {
 
 pub(crate) fn keys() -> Vec<Jwk> {
     let public = |key: PrivateJwk| Jwk {
+        issuer: None,
         kid: Some(key.kid),
         key: key.key.public().clone(),
     };

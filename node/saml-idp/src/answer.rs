@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use castor_api::decisions::Decision;
-use castor_proto::ticket::{Principal, TicketKey};
+use castor_proto::ticket::TicketKey;
 use castor_saml::encryption::{Cipher, Recipient};
 use castor_saml::keys::Credential;
 use castor_saml::message::{
@@ -19,9 +19,10 @@ use crate::issuer::Issuer;
 use crate::name_id::session_index;
 use crate::release::Release;
 use crate::request::Request;
-use castor_cluster::tickets::Session;
 use castor_config::{Config, clock};
 use castor_ops::audit::{Action, Reason, Why};
+use castor_services::user_view::UserView;
+use castor_sso::gate::Authorized;
 use castor_sso::sign_in::request::RequestContext;
 use castor_web::pages::ErrorKind;
 
@@ -64,16 +65,20 @@ impl SamlResponder {
     pub(crate) fn release<'a>(
         &'a self,
         config: &Config,
-        person: &'a Principal,
+        user: UserView<'a>,
     ) -> Option<Release<'a>> {
         let requesters = &self.request.requesters;
         self.saml
-            .release(config, &self.application, person, requesters)
+            .release(config, &self.application, user, requesters)
     }
 
     /// Tells the service who logged in.
-    pub(crate) fn assert(&self, context: &RequestContext<'_>, session: &Session) -> Response {
-        match self.response(context, session) {
+    pub(crate) fn assert(
+        &self,
+        context: &RequestContext<'_>,
+        authorized: &Authorized<'_>,
+    ) -> Response {
+        match self.response(context, authorized) {
             Ok(message) => self.post(context, message.text()),
             Err(kind) => context.error(kind),
         }
@@ -86,10 +91,10 @@ impl SamlResponder {
     pub(crate) fn response(
         &self,
         context: &RequestContext<'_>,
-        session: &Session,
+        authorized: &Authorized<'_>,
     ) -> Result<Draft, ErrorKind> {
-        let who = session.tgt.principal.id.as_str();
-        let failed = match self.write_assertion(context, session) {
+        let who = authorized.user().name();
+        let failed = match self.write_assertion(context, authorized) {
             Ok((message, decisions)) => {
                 context.audit_release(who, &self.request.application, decisions);
                 return Ok(message);
@@ -171,7 +176,7 @@ impl SamlResponder {
     fn write_assertion(
         &self,
         context: &RequestContext<'_>,
-        session: &Session,
+        authorized: &Authorized<'_>,
     ) -> Result<(Draft, Vec<Decision>), ResponseError> {
         let config = context.sso.config.load();
         let issuer = Issuer::of(&config).ok_or(ResponseError::NotSetUp)?;
@@ -181,10 +186,10 @@ impl SamlResponder {
             .signing(&terms.signing)
             .ok_or(ResponseError::NotSetUp)?;
         let mut message = self.message(context, &issuer, Status::SUCCESS);
-        let release = self.release(&config, &session.tgt.principal);
+        let release = self.release(&config, authorized.user());
         let mut release = release.ok_or(ResponseError::NoUserName)?;
         let decisions = std::mem::take(&mut release.decisions);
-        message.assertion = Some(self.assertion(context, &issuer, session, release)?);
+        message.assertion = Some(self.assertion(context, &issuer, authorized, release)?);
         Ok((message.write(self.protection(credential)?)?, decisions))
     }
 
@@ -229,7 +234,7 @@ impl SamlResponder {
         &self,
         context: &RequestContext<'_>,
         issuer: &Issuer,
-        session: &Session,
+        authorized: &Authorized<'_>,
         Release {
             names, attributes, ..
         }: Release<'_>,
@@ -237,9 +242,9 @@ impl SamlResponder {
         let (terms, entity_id) = (&self.application.terms, &self.request.application);
         let authn_context = self
             .application
-            .context_of(&self.request, &session.tgt.principal);
-        let (key, now): (TicketKey, Timestamp) = (session.key(), context.date());
-        let tickets = &context.sso.tickets;
+            .context_of(&self.request, authorized.user());
+        let (key, now): (TicketKey, Timestamp) = (authorized.session_key(), context.date());
+        let tickets = &context.sso.replica;
         let date = |ticket_time| clock::timestamp(tickets.date(ticket_time));
         let format = self.request.name_format.clone();
         let application = &self.application;
@@ -255,12 +260,12 @@ impl SamlResponder {
             not_before: now - skew,
             not_on_or_after: now + LIFE + skew,
             audiences,
-            authn_instant: date(session.tgt.authenticated_at),
+            authn_instant: date(authorized.logged_in_at()),
             authn_context: authn_context.ok_or(ResponseError::Context)?,
             session_index: Some(session_index(&key, entity_id)),
             session_not_on_or_after: (!terms.omitted.session_end)
-                .then(|| date(session.hard_expiry)),
-            attributes: application.attributes(issuer, (&name_id, &names), attributes, renaming),
+                .then(|| date(authorized.expires_at())),
+            attributes: application.attributes(issuer, &name_id, &names, attributes, renaming),
             name_id,
         })
     }

@@ -1,12 +1,12 @@
 //! What a user is told before a service learns it: the attributes of the response, and the name if it lasts.
 
-use castor_proto::ticket::Principal;
 use castor_saml::message::{Attribute, Value};
 
 use crate::answer::SamlResponder;
 use crate::issuer::Issuer;
 use crate::name_id::PERSISTENT_FORMAT;
 use castor_authn::spelling::folded;
+use castor_services::user_view::UserView;
 use castor_sso::consents::{Disclosure, TELLS};
 use castor_sso::sign_in::request::RequestContext;
 
@@ -15,7 +15,7 @@ impl SamlResponder {
     pub(crate) fn notice(
         &self,
         context: &RequestContext<'_>,
-        person: &Principal,
+        user: UserView<'_>,
     ) -> Option<Disclosure> {
         let (application, request) = (&self.application, &self.request);
         let config = context.sso.config.load();
@@ -24,11 +24,11 @@ impl SamlResponder {
             return None;
         }
         // An older node would take any session for a request that has had its password.
-        if !context.sso.tickets.is_read_by_all(TELLS) {
+        if !context.sso.replica.is_read_by_all(TELLS) {
             return None;
         }
         let issuer = Issuer::of(&config)?;
-        let learnt = self.release(&config, person)?;
+        let learnt = self.release(&config, user)?;
         let names = &learnt.names;
         let format = &request.name_format;
         let name = application.lasting_name(names, format);
@@ -36,10 +36,10 @@ impl SamlResponder {
         let subject =
             application.name(&issuer, name.unwrap_or_default().to_owned(), format.clone());
         let attributes =
-            application.attributes(&issuer, (&subject, names), learnt.attributes, |_| None);
+            application.attributes(&issuer, &subject, names, learnt.attributes, |_| None);
         let name = name.map(|name| {
             (
-                kind_of(name, format, person).to_owned(),
+                kind_of(name, format, user).to_owned(),
                 vec![name.to_owned()],
             )
         });
@@ -52,12 +52,10 @@ impl SamlResponder {
 }
 
 /// What a `NameID` is to the user, as the page knows it. A persistent one need not be a pseudonym.
-fn kind_of(name: &str, format: &str, person: &Principal) -> &'static str {
-    let name = folded(name);
-    let mut values = person.attributes.iter().flat_map(|(_, values)| values);
-    if name == folded(&person.id) {
+fn kind_of(name: &str, format: &str, user: UserView<'_>) -> &'static str {
+    if folded(name) == folded(user.name()) {
         "sub"
-    } else if format == PERSISTENT_FORMAT && !values.any(|value| folded(value) == name) {
+    } else if format == PERSISTENT_FORMAT && !user.has_value(name) {
         "pseudonym"
     } else {
         "NameID"

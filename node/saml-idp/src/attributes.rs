@@ -30,7 +30,8 @@ impl Application {
     pub(crate) fn attributes(
         &self,
         issuer: &Issuer,
-        (subject, names): (&NameId, &Names<'_>),
+        subject: &NameId,
+        names: &Names<'_>,
         released: Attributes,
         renaming: Renaming,
     ) -> Vec<Attribute> {

@@ -117,7 +117,7 @@ impl Saml {
             passive: request.is_passive || asked.by_client,
             force: request.force_authn,
             was_forced: false,
-            received: context.sso.tickets.now(),
+            received: context.sso.replica.now(),
         };
         Ok(CheckedRequest {
             answer: self.answer_to(application, checked),

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use castor_proto::ticket::Principal;
 use castor_saml::message::{Comparison, RequestedContext};
 
 use crate::application::Application;
@@ -15,6 +14,7 @@ use castor_services::contexts::{
     CONTEXTS, Context, MULTI_FACTOR, PASSWORD_PROTECTED, without_passkeys,
 };
 use castor_services::factors::Factor;
+use castor_services::user_view::UserView;
 
 impl Application {
     /// The classes that a request accepts, the preferred one first; empty if it names none. `None` if no login satisfies
@@ -32,10 +32,10 @@ impl Application {
     }
 
     /// What the response says about the way in which a user logged in; `None` if the service accepts only others.
-    pub(crate) fn context_of(&self, request: &Request, principal: &Principal) -> Option<String> {
+    pub(crate) fn context_of(&self, request: &Request, user: UserView<'_>) -> Option<String> {
         let is_true = |class: &&str| {
             let context = Context::find(class);
-            context.is_some_and(|context| context.is_true_of(principal))
+            context.is_some_and(|context| user.satisfies(context))
         };
         let mut accepted = request.contexts.iter().map(String::as_str);
         let found = match request.contexts.is_empty() {

@@ -20,12 +20,9 @@ use crate::answer::SamlResponder;
 use crate::checks::refuse_message;
 use crate::checks::{CheckedRequest, ReceivedRequest, sender};
 use crate::single_sign_on::malformed;
-use castor_authn::Throttled;
-use castor_cluster::tickets::{SessionStart, TicketError};
-use castor_services::access::Access;
-use castor_sso::sign_in::credentials::CredentialResult;
+use castor_cluster::tickets::TicketError;
+use castor_sso::gate::{self, Denial, ProgramCredentials, ProgramLoginError};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, set_retry_after};
-use castor_sso::sign_in::service_ticket::NotGranted;
 use castor_sso::sign_in::target::LoginRefusal;
 use castor_web::form::read_body;
 use castor_web::headers;
@@ -97,72 +94,38 @@ impl SamlResponder {
     /// The response for the user whose user name and password came with the request.
     async fn sign_in(self, context: &RequestContext<'_>) -> Result<Draft, EcpError> {
         let target = self.clone().into_target();
-        let (principal, handler) = match credentials(context.headers) {
-            None => {
-                return Err(EcpError::Credentials(
-                    "send user name and password with HTTP Basic",
-                ));
-            }
-            Some((username, password)) => {
-                let at = Some(target.address.as_str());
-                match context.judge_credentials(&username, &password, at).await {
-                    CredentialResult::Accepted {
-                        mut principal,
-                        handler,
-                        is_incomplete,
-                        ..
-                    } => {
-                        // *Security*: a rule may look at an attribute that is missing just now.
-                        if is_incomplete
-                            && (context.is_guarded(&principal.id)
-                                || context.is_duo_demanded_by_attribute())
-                        {
-                            return Err(busy());
-                        }
-                        context.let_off(&mut principal);
-                        (principal, handler)
-                    }
-                    CredentialResult::Rejected
-                    | CredentialResult::Account { .. }
-                    | CredentialResult::Missing => {
-                        return Err(EcpError::Credentials("the credentials are not accepted"));
-                    }
-                    CredentialResult::Throttled(Throttled { seconds, .. }) => {
-                        return Err(EcpError::Later(StatusCode::LOCKED, seconds));
-                    }
-                    CredentialResult::NotNow => return Err(busy()),
-                }
-            }
+        let (username, password) = credentials(context.headers).ok_or(EcpError::Credentials(
+            "send user name and password with HTTP Basic",
+        ))?;
+        let credentials = ProgramCredentials {
+            username: &username,
+            password: &password,
+            code: None,
+            service: Some(&target.address),
         };
-        let to = target.destination();
-        if let Err(access) = context.admit(to, &principal, handler) {
-            let detail = match access {
-                Access::Factor => Detail::NoAuthnContext,
-                Access::Granted | Access::Closed | Access::Refused => Detail::RequestDenied,
-            };
-            return self.refused(context, Status::failure(Code::Responder, detail));
-        }
-        let lifetimes = target.registered.lifetimes;
-        let start = SessionStart {
-            principal,
-            handler,
-            remember_me: false,
-            max_life: lifetimes.session,
-            max_idle: lifetimes.session_idle,
-            client_address: context.client.client.address_text(),
-            earlier: None,
-        };
-        let begun = context
-            .begin(start, None, Some(to))
+        let login =
+            gate::log_in_program(context, credentials)
+                .await
+                .map_err(|error| match error {
+                    ProgramLoginError::Missing | ProgramLoginError::Rejected => {
+                        EcpError::Credentials("the credentials are not accepted")
+                    }
+                    ProgramLoginError::PasswordThrottled(seconds)
+                    | ProgramLoginError::CodeThrottled(seconds) => {
+                        EcpError::Later(StatusCode::LOCKED, seconds)
+                    }
+                    ProgramLoginError::Unavailable => busy(),
+                })?;
+        let detail = match login
+            .create_session_for(context, target.destination())
             .await
-            .map_err(no_ticket)?;
-        match begun.ticket {
-            Some(Ok(_)) => {}
-            Some(Err(NotGranted::Ticket(error))) => return Err(no_ticket(error)),
-            Some(Err(NotGranted::Access)) | None => return Err(busy()),
-        }
-        let response = self.response(context, &begun.session);
-        response.map_err(|_| failed())
+        {
+            Ok(authorized) => return self.response(context, &authorized).map_err(|_| failed()),
+            Err(Denial::Cluster(error)) => return Err(no_ticket(error)),
+            Err(Denial::FactorMissing(_)) => Detail::NoAuthnContext,
+            Err(_) => Detail::RequestDenied,
+        };
+        self.refused(context, Status::failure(Code::Responder, detail))
     }
 }
 

@@ -16,6 +16,7 @@ use castor_cluster::tickets::Found;
 use castor_ops::audit::{self, Action, Reason, Why};
 use castor_services::contexts::Context;
 use castor_services::official;
+use castor_sso::gate;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::cookies::Presented;
 use castor_web::form;
@@ -49,7 +50,7 @@ pub(crate) async fn get(Extension(saml): Extension<Saml>, request: HttpRequest) 
     let (missed, reason) = reported.missed();
     // Who only tests that the page is there has not been refused.
     if request.head.method == Method::GET {
-        let person = person(&context).await;
+        let user = find_user(&context).await;
         let (entity_id, detail) = (reported.entity_id.as_deref(), reported.detail());
         let what = format!(
             "{}: {}",
@@ -61,7 +62,7 @@ pub(crate) async fn get(Extension(saml): Extension<Saml>, request: HttpRequest) 
             Some(detail) => (format!("{what}; {detail}"), why.saying(&detail)),
             None => (what, why),
         };
-        context.audit_refusal(Action::SamlErrorReported, person.as_deref(), what, why);
+        context.audit_refusal(Action::SamlErrorReported, user.as_deref(), what, why);
     }
     // No server is asked: a service at which a user has just logged in is known.
     let (providers, services) = (&saml.inner.providers, &context.sso.services);
@@ -77,13 +78,13 @@ pub(crate) async fn get(Extension(saml): Extension<Saml>, request: HttpRequest) 
 }
 
 /// Who is logged in in this browser.
-async fn person(context: &RequestContext<'_>) -> Option<String> {
+async fn find_user(context: &RequestContext<'_>) -> Option<String> {
     let Presented::Session { id, .. } = context.presented() else {
         return None;
     };
-    match context.sso.tickets.session(&id).await {
-        Found::Live(session) => Some(session.tgt.principal.id),
-        Found::Gone | Found::Unplaced | Found::Undecided => None,
+    match gate::find_session(context, &id).await {
+        Found::Live(session) => Some(session.user_name().to_owned()),
+        Found::Idle(_) | Found::Gone | Found::Unplaced | Found::Undecided => None,
     }
 }
 

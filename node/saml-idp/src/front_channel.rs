@@ -62,7 +62,8 @@ impl PendingLogout {
         self,
         application: &Application,
         issuer: &Issuer,
-        (destination, now): (&str, Timestamp),
+        destination: &str,
+        now: Timestamp,
     ) -> LogoutRequest {
         let (_, format) = Application::of_address(&self.address);
         let format = application.issued_format(format);
@@ -154,7 +155,7 @@ impl Saml {
                 let to = &endpoint.location;
                 let message = Message {
                     kind: Kind::Request,
-                    draft: logout.request(&application, &issuer, (to, now)).write(),
+                    draft: logout.request(&application, &issuer, to, now).write(),
                     relay_state: None,
                     credential: keys.signing_if(signing.logout_requests, signing).ok()?,
                 };

@@ -5,7 +5,7 @@
 
 use std::cell::LazyCell;
 
-use castor_proto::ticket::{Principal, TicketKey};
+use castor_proto::ticket::TicketKey;
 use castor_saml::message::NameId;
 
 use crate::Saml;
@@ -89,12 +89,12 @@ impl Saml {
         &'a self,
         config: &Config,
         entity_id: &'a str,
-        person: &'a Principal,
+        user: &'a str,
     ) -> Names<'a> {
         let case_matters = config.authn.case_matters();
         let known = move || {
             let documents = self.inner.providers.documents()?;
-            let (written, person) = (composed(&person.id), folded(&person.id));
+            let (written, person) = (composed(user), folded(user));
             let document = name_ids::find(&documents.versions().read(), &person)?;
             let written = case_matters.then_some(&*written);
             name_ids::name_in(&document, entity_id, &person, written)

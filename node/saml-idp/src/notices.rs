@@ -35,7 +35,7 @@ impl Letters for Saml {
         let providers = &self.inner.providers;
         let application = providers.of(visit.service, entity_id, visit.now);
         let application = Application::from(application.map_err(|unknown| not_now(&unknown))?);
-        let release = self.release(config, &application, visit.principal, &[]);
+        let release = self.release(config, &application, visit.user, &[]);
         let names = release
             .ok_or_else(|| not_now(&"the user has no name there"))?
             .names;
@@ -61,7 +61,7 @@ impl Letters for Saml {
             return by_browser.ok_or(NoLetter::NoAddress);
         };
         let url = endpoint.location.clone();
-        let request = logout.request(&application, &issuer, (&url, visit.now));
+        let request = logout.request(&application, &issuer, &url, visit.now);
         let mut draft = request.write();
         if let Some(credential) = credential {
             draft = sign(draft, credential).map_err(|error| not_now(&error))?;

@@ -2,9 +2,9 @@
 
 use castor_api::decisions::Decision;
 use castor_config::Config;
-use castor_proto::ticket::Principal;
 use castor_services::attributes::Attributes;
 use castor_services::release::Provider;
+use castor_services::user_view::UserView;
 
 use crate::Saml;
 use crate::application::Application;
@@ -26,11 +26,11 @@ impl Saml {
         &'a self,
         config: &Config,
         application: &'a Application,
-        person: &'a Principal,
+        user: UserView<'a>,
         requesters: &[String],
     ) -> Option<Release<'a>> {
         let registered = &application.registered;
-        let mut names = self.names(config, &application.provider.entity_id, person);
+        let mut names = self.names(config, &application.provider.entity_id, user.name());
         let needs_stored_name = registered.release.reads_provider();
         let provider = Provider {
             metadata: &application.provider,
@@ -39,11 +39,11 @@ impl Saml {
             stored_name: needs_stored_name.then(|| names.known()).flatten(),
             settings: &config.saml,
         };
-        let released = registered.release_to(person, &provider)?;
+        let released = user.release_to(&provider)?;
         let is_opaque = application.terms.name_id.is_opaque;
         names.user = Some(released.user);
         // The user name would stand in for the missing attribute, and may be somebody else's value of it.
-        if is_opaque && registered.username.lacks_source(person) {
+        if is_opaque && user.lacks_name_attribute() {
             names.user = None;
         }
         Some(Release {

@@ -9,7 +9,6 @@ use axum::response::Response;
 use castor_proto::ids::WallMs;
 use castor_proto::seal::Purpose;
 use castor_proto::seal::aead::SealedValue;
-use castor_proto::ticket::Principal;
 use castor_saml::metadata::Wish;
 use serde::{Deserialize, Serialize};
 
@@ -20,11 +19,12 @@ use crate::checks::record_malformed;
 use crate::keys::NoKey;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::contexts::PASSWORD_PROTECTED;
-use castor_services::upstream;
+use castor_services::user_view::UserView;
 use castor_sso::consents::Disclosure;
+use castor_sso::gate::IssuedTicket;
 use castor_sso::sign_in::front_logout::LogoutHop;
 use castor_sso::sign_in::request::RequestContext;
-use castor_sso::sign_in::target::{Granted, LoginRefusal, NoTicket, Onward, Protocol, Target};
+use castor_sso::sign_in::target::{LoginRefusal, NoTicket, Onward, Protocol, Target};
 use castor_web::flow::FlowState;
 use castor_web::pages::{ErrorKind, ServiceInfo};
 
@@ -76,7 +76,7 @@ pub(crate) struct Request {
 impl Request {
     /// The request as the parameters of the login page; `None` if it is too long.
     pub(crate) fn into_flow(self, context: &RequestContext<'_>) -> Option<FlowState> {
-        let tickets = &context.sso.tickets;
+        let tickets = &context.sso.replica;
         let mut value = serde_json::to_value(&self).ok()?;
         // A node of the release before may go on with the request, and would claim this in its response.
         value["k"] = PASSWORD_PROTECTED.into();
@@ -91,7 +91,7 @@ impl Request {
     }
 
     fn open(token: &str, context: &RequestContext<'_>) -> Option<Self> {
-        let tickets = &context.sso.tickets;
+        let tickets = &context.sso.replica;
         let sealed = SealedValue::from_text(token).ok()?;
         let opened = sealed.open(&tickets.keyring(), Purpose::LoginFlow, CONTEXT);
         serde_json::from_slice(&opened.ok()?.plaintext).ok()
@@ -114,7 +114,7 @@ impl Request {
 
     fn is_fresh(&self, context: &RequestContext<'_>) -> bool {
         let life = context.sso.config.load().web.login_flow_lifetime;
-        let (now, from) = (context.sso.tickets.now(), self.received);
+        let (now, from) = (context.sso.replica.now(), self.received);
         from <= now.saturating_add(AHEAD_MS) && now <= from.saturating_add(life.as_millis())
     }
 }
@@ -197,12 +197,12 @@ impl SamlResponder {
 }
 
 impl Onward for SamlResponder {
-    fn send(&self, context: &RequestContext<'_>, granted: &Granted<'_>) -> Response {
+    fn send(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response {
         if self
             .request
-            .takes(upstream::proved_at(&granted.session.tgt))
+            .takes(ticket.authorized.authenticated_at().unwrap_or(0))
         {
-            return self.assert(context, granted.session);
+            return self.assert(context, &ticket.authorized);
         }
         // The address of the page has come to a browser with an older session.
         match self.request.forced(context, true) {
@@ -214,12 +214,12 @@ impl Onward for SamlResponder {
     fn discloses(
         &self,
         context: &RequestContext<'_>,
-        person: &Principal,
+        user: UserView<'_>,
         typed: WallMs,
     ) -> Option<Disclosure> {
         self.request
             .takes(typed)
-            .then(|| self.notice(context, person))?
+            .then(|| self.notice(context, user))?
     }
 
     fn recipient(&self, context: &RequestContext<'_>) -> Option<(ServiceInfo, &str)> {

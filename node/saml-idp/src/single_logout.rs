@@ -23,7 +23,8 @@ use crate::name_id::session_index;
 use crate::single_sign_on::malformed;
 use crate::single_sign_on::read_post;
 use crate::single_sign_on::refuse_malformed;
-use castor_cluster::tickets::{Found, Session, began_in};
+use castor_cluster::tickets::{Found, began_in};
+use castor_sso::gate::{self, SsoSession};
 use castor_sso::sign_in::front_logout::Last;
 use castor_sso::sign_in::logout::{Outcome, Way};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, set_cookie};
@@ -144,11 +145,13 @@ impl Saml {
         }
         let presented = context.presented();
         let session = match presented.held() {
-            Some(id) => context.sso.tickets.session(id).await,
+            Some(id) => gate::find_session(context, id).await,
             None => Found::Gone,
         };
         let outcome = match session {
-            Found::Live(session) if self.is_meant(context, &asked, &session) => {
+            Found::Live(session) | Found::Idle(session)
+                if self.is_meant(context, &asked, &session) =>
+            {
                 if !asked.is_proven {
                     return ask_to_confirm(context, &asked, received.relay_state.as_deref());
                 }
@@ -162,7 +165,7 @@ impl Saml {
                 }
             }
             // The session that the service means has ended before, which is what it wants.
-            Found::Live(_) | Found::Gone => Outcome::default(),
+            Found::Live(_) | Found::Idle(_) | Found::Gone => Outcome::default(),
             // A missing member may have it. The tombstone ends it there when the partition heals.
             Found::Unplaced if asked.is_proven => {
                 match context.end(&presented, Way::Browser, None).await {
@@ -227,12 +230,17 @@ impl Saml {
         &self,
         context: &RequestContext<'_>,
         asked: &ReceivedLogout,
-        session: &Session,
+        session: &SsoSession,
     ) -> bool {
         let (application, request) = (&asked.application, &asked.request);
         let entity_id = &application.provider.entity_id;
         let config = context.sso.config.load();
-        let release = self.release(&config, application, &session.tgt.principal, &[]);
+        let release = self.release(
+            &config,
+            application,
+            session.name_at(&application.registered),
+            &[],
+        );
         let issuer = Issuer::of(&config);
         let (Some(issuer), Some(release)) = (issuer, release) else {
             return false;
@@ -245,8 +253,8 @@ impl Saml {
             (indexes.is_empty() || indexes.contains(&session_index(key, entity_id)))
                 && name.value == request.name_id.value
         };
-        let key = session.key();
-        let visited = context.sso.tickets.untold(&key);
+        let key = session.id().key();
+        let visited = session.visits(context);
         let is_visit = |(_, used): &(_, ServiceUse)| {
             let (visited, format) = Application::of_address(&used.url);
             visited == entity_id && is_known(&began_in(used, &key), format)

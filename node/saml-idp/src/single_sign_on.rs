@@ -252,7 +252,7 @@ impl Saml {
             passive: false,
             force: false,
             was_forced: false,
-            received: context.sso.tickets.now(),
+            received: context.sso.replica.now(),
         };
         Ok(CheckedRequest {
             answer: self.answer_to(application, request),

@@ -14,6 +14,7 @@ use crate::issuer::Issuer;
 use crate::name_id::{PERSISTENT_FORMAT, TRANSIENT_FORMAT};
 use crate::release::Release;
 use castor_config::Config;
+use castor_services::user_view::UserView;
 use castor_services::{RegisteredService, Registry};
 
 /// Stands for a name that each session has anew.
@@ -34,29 +35,36 @@ impl Saml {
     /// The metadata of the definition does not have the service, or cannot be used.
     pub fn try_visit(
         &self,
-        (config, now): (&Config, Timestamp),
-        (service, entity_id): (&Arc<RegisteredService>, &str),
-        person: &Principal,
+        config: &Config,
+        now: Timestamp,
+        service: &Arc<RegisteredService>,
+        entity_id: &str,
+        user: &Principal,
     ) -> Result<Option<SamlTrial>, Unknown> {
         let providers = &self.inner.providers;
         let found = providers.of(service, entity_id, now);
         let found =
             found.or_else(|unknown| providers.tried(service, entity_id, now).ok_or(unknown))?;
-        Ok(self.trial_of(config, &Application::from(found), person))
+        Ok(self.trial_of(config, &Application::from(found), user))
     }
 
     fn trial_of(
         &self,
         config: &Config,
         application: &Application,
-        person: &Principal,
+        user: &Principal,
     ) -> Option<SamlTrial> {
         let issuer = Issuer::of(config)?;
         let Release {
             names,
             attributes,
             decisions,
-        } = self.release(config, application, person, &[])?;
+        } = self.release(
+            config,
+            application,
+            UserView::new(&application.registered, user),
+            &[],
+        )?;
         let mut format = application.name_format(None)?;
         let value = application.lasting_name(&names, &format);
         if value.is_none() {
@@ -64,7 +72,7 @@ impl Saml {
         }
         let name = value.unwrap_or(RANDOM).to_owned();
         let subject = application.name(&issuer, name, format.clone());
-        let attributes = application.attributes(&issuer, (&subject, &names), attributes, |_| None);
+        let attributes = application.attributes(&issuer, &subject, &names, attributes, |_| None);
         let text = |value| match value {
             Value::Text(text) => text,
             Value::NameId(name) => name.value,

@@ -10,8 +10,9 @@ use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
 use http::HeaderMap;
 
-use super::attributes;
+use super::authentication::{Authentication, UnknownCause};
 use super::pattern::Pattern;
+use super::rules::{Condition, Truth};
 use super::upstream::UpstreamPolicy;
 
 /// The parts of a request that rules look at.
@@ -34,20 +35,8 @@ pub enum Access {
     Closed,
     /// Not for this person.
     Refused,
-    /// Not before the person has shown a second factor.
-    Factor,
-}
-
-impl Access {
-    /// The reason in the audit record.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Granted => "access granted",
-            Self::Closed => "closed, or not open to such a request",
-            Self::Refused => "access refused",
-            Self::Factor => "needs a second factor",
-        }
-    }
+    /// The decision depends on values that the session lacks; see [`AccessStrategy::find_unknown`].
+    Unknown,
 }
 
 /// The `accessStrategy` of a definition.
@@ -155,14 +144,42 @@ impl AccessStrategy {
 
     /// Whether this person may use the application with such a request. In a chain of which one
     /// member is enough, the same member must allow the request and admit the person.
-    pub fn admits(&self, principal: &Principal, asking: &Asking<'_>) -> bool {
+    pub fn admits(&self, principal: &Principal, asking: &Asking<'_>) -> Truth {
         match self {
-            Self::Rules(rules) => rules.is_open(asking) && rules.admits(principal),
-            Self::Chain {
-                all: true, members, ..
-            } => members.iter().all(|m| m.admits(principal, asking)),
-            Self::Chain { members, .. } => members.iter().any(|m| m.admits(principal, asking)),
+            Self::Rules(rules) if rules.is_open(asking) => rules.admits(principal),
+            Self::Rules(_) => Truth::False,
+            Self::Chain { all, members, .. } => {
+                combine(*all, members.iter().map(|m| m.admits(principal, asking)))
+            }
         }
+    }
+
+    pub(crate) fn conditions(&self) -> Vec<Condition<'_>> {
+        match self {
+            Self::Rules(rules) => rules
+                .required
+                .iter()
+                .chain(&rules.rejected)
+                .flat_map(AttributeRule::conditions)
+                .collect(),
+            Self::Chain { members, .. } => members.iter().flat_map(Self::conditions).collect(),
+        }
+    }
+
+    /// An attribute that a rule needs and the session lacks, and the cause.
+    pub fn find_unknown(&self, principal: &Principal) -> Option<(&str, UnknownCause)> {
+        let mut open = self
+            .conditions()
+            .into_iter()
+            .filter(|one| one.evaluate_with_method(principal) == Truth::Unknown);
+        open.find_map(|one| {
+            Some((
+                one.attribute(),
+                Authentication::of(principal)
+                    .unknown(one.attribute())?
+                    .cause,
+            ))
+        })
     }
 
     /// Whether it is enabled, whatever the time and the request are.
@@ -225,13 +242,13 @@ impl AccessStrategy {
         let required = rules
             .required
             .iter()
-            .filter(|rule| !rule.holds(principal, false));
+            .filter(|rule| !rule.holds(principal).is_certain());
         let required =
             required.map(|rule| format!("{} does not match {}", rule.attribute, patterns(rule)));
         let rejected = rules
             .rejected
             .iter()
-            .filter(|rule| rule.holds(principal, true));
+            .filter(|rule| rule.holds(principal).is_possible());
         let rejected = rejected.map(|rule| {
             format!(
                 "{} matches {}, which is rejected",
@@ -262,31 +279,38 @@ impl Rules {
             && self.request.iter().all(|rule| rule.holds(asking))
     }
 
-    fn admits(&self, principal: &Principal) -> bool {
-        // A pattern that cannot be decided admits nobody.
-        let required = |rule: &AttributeRule| rule.holds(principal, false);
-        let rejected = |rule: &AttributeRule| rule.holds(principal, true);
-        let admitted = self.required.is_empty() || self.hold(&self.required, required);
-        let refused = !self.rejected.is_empty() && self.hold(&self.rejected, rejected);
-        admitted && !refused
+    fn admits(&self, principal: &Principal) -> Truth {
+        let hold = |rules: &[AttributeRule], without_rules| match rules {
+            [] => without_rules,
+            rules => combine(
+                self.require_all,
+                rules.iter().map(|rule| rule.holds(principal)),
+            ),
+        };
+        hold(&self.required, Truth::True).min(!hold(&self.rejected, Truth::False))
     }
+}
 
-    fn hold(&self, rules: &[AttributeRule], holds: impl Fn(&AttributeRule) -> bool) -> bool {
-        if self.require_all {
-            rules.iter().all(holds)
-        } else {
-            rules.iter().any(holds)
-        }
+fn combine(needs_all: bool, results: impl Iterator<Item = Truth>) -> Truth {
+    if needs_all {
+        Truth::all(results)
+    } else {
+        Truth::any(results)
     }
 }
 
 impl AttributeRule {
-    fn holds(&self, principal: &Principal, when_undecidable: bool) -> bool {
-        let mut values = attributes::seen_by_rules(&principal.attributes, &self.attribute);
-        values.any(|value| {
-            let matches = |pattern: &Pattern| pattern.matches(value).unwrap_or(when_undecidable);
-            self.patterns.iter().any(matches)
-        })
+    fn conditions(&self) -> impl Iterator<Item = Condition<'_>> {
+        self.patterns
+            .iter()
+            .map(|pattern| Condition::matches(&self.attribute, pattern))
+    }
+
+    fn holds(&self, principal: &Principal) -> Truth {
+        Truth::any(
+            self.conditions()
+                .map(|one| one.evaluate_with_method(principal)),
+        )
     }
 }
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use castor_proto::ticket::Principal;
 
 use super::RegisteredService;
+use super::authentication::{Authentication, Method};
 use super::factor_policy::{FactorPolicy, is_satisfied};
-use super::factors::{Factor, is_by_passkey};
+use super::factors::Factor;
 
 /// A password, and nothing in its place.
 const PASSWORD: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:Password";
@@ -88,7 +89,7 @@ impl Context {
     /// Whether somebody signed in like this. A browser that is remembered is no second factor.
     pub fn is_true_of(&self, principal: &Principal) -> bool {
         if self.wants_password() {
-            return !is_by_passkey(principal);
+            return Authentication::of(principal).method() != Method::Passkey;
         }
         let policy = FactorPolicy {
             no_remembered: true,

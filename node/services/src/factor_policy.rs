@@ -6,9 +6,11 @@ use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
 
 use super::attributes;
+use super::authentication::{Authentication, FactorProof};
 use super::duo::DuoPolicy;
-use super::factors::{CONTEXT, Factor, is_remembered, values};
+use super::factors::Factor;
 use super::pattern::Pattern;
+use super::rules::{Condition, Truth, is_selected};
 use castor_config as config;
 use castor_config::clock;
 use castor_config::types::SignInProtocol;
@@ -57,7 +59,7 @@ pub struct Entry {
 /// What `factors.demanded_of` and its exceptions say about somebody: [`Why::General`] if they need a factor.
 pub fn general(rules: &config::Factors, person: &Principal, entry: &Entry) -> Why {
     let protocol = entry.protocol.as_ref();
-    if !rules.is_demanded_of(person) {
+    if !is_selected(&rules.demanded_of, person).is_possible() {
         Why::Nothing
     } else if rules.begins_in(entry.now) > 0 {
         rules
@@ -152,18 +154,25 @@ pub struct Trigger {
 }
 
 impl Trigger {
-    /// Whether it selects a person. `when_undecidable` is the answer for a pattern that cannot be decided.
-    fn selects(&self, principal: &Principal, when_undecidable: bool) -> bool {
-        let mut values = self.names.iter().flat_map(|name| {
-            let values = attributes::get(&principal.attributes, name);
-            values.unwrap_or_default()
-        });
-        values.any(|value| self.value.matches(value).unwrap_or(when_undecidable))
+    pub(crate) fn conditions(&self) -> impl Iterator<Item = Condition<'_>> {
+        self.names
+            .iter()
+            .map(|name| Condition::matches(name, &self.value))
+    }
+
+    fn selects(&self, principal: &Principal) -> Truth {
+        Truth::any(
+            self.conditions()
+                .map(|condition| condition.evaluate(principal)),
+        )
     }
 
     fn is_missing(&self, principal: &Principal) -> bool {
-        let has = |name: &String| attributes::get(&principal.attributes, name).is_some();
-        !self.names.iter().any(has)
+        let may_have = |name: &String| {
+            attributes::get(&principal.attributes, name).is_some()
+                || Authentication::of(principal).unknown(name).is_some()
+        };
+        !self.names.iter().any(may_have)
     }
 }
 
@@ -196,7 +205,7 @@ impl FactorPolicy {
             why,
         };
         let is_let_off = |bypass: &Trigger| {
-            bypass.selects(principal, false)
+            bypass.selects(principal).is_certain()
                 || (self.bypass_if_missing && bypass.is_missing(principal))
         };
         if self.bypassed {
@@ -208,7 +217,7 @@ impl FactorPolicy {
         let is_asked = match &self.trigger {
             _ if self.factors.is_empty() => false,
             None => true,
-            Some(trigger) => trigger.selects(principal, true),
+            Some(trigger) => trigger.selects(principal).is_possible(),
         };
         let (wanted, why) = match general {
             _ if is_asked => (self.factors.clone(), Why::Definition),
@@ -234,22 +243,30 @@ fn narrowed(first: Vec<Factor>, second: &[Factor]) -> Vec<Factor> {
 
 /// Whether a session satisfies a demand.
 pub fn is_satisfied(principal: &Principal, wanted: &[Factor], policy: &FactorPolicy) -> bool {
-    let shown = values(principal, CONTEXT);
+    if wanted.is_empty() {
+        return true;
+    }
+    let authentication = Authentication::of(principal);
+    let shown = authentication.factor_ids();
     let is_shown = |id: &str| shown.iter().any(|one| one == id);
     let has = |factor: &Factor| match factor {
         Factor::Duo if !policy.duo.ids.is_empty() => policy.duo.ids.iter().any(|id| is_shown(id)),
         _ => is_shown(factor.id()),
     };
-    let is_good = wanted.iter().any(has) && !(policy.no_remembered && is_remembered(principal));
+    let is_good = wanted.iter().any(has)
+        && !(policy.no_remembered
+            && authentication.factor_proof() == Some(FactorProof::TrustedBrowser));
     // A further factor takes the place of the key among the marks.
-    let has_passkey = wanted.contains(&Factor::Key) && super::factors::is_by_passkey(principal);
-    wanted.is_empty() || is_good || has_passkey
+    let has_passkey = wanted.contains(&Factor::Key) && authentication.has_current_passkey();
+    is_good || has_passkey
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::factors::{BYPASSED, REMEMBERED, note_day_pass};
+    use crate::authentication::{
+        AuthenticationMut, EXEMPT as BYPASSED, FACTOR as CONTEXT, TRUSTED as REMEMBERED,
+    };
     use crate::pattern::Extent;
 
     fn rules(set: &str) -> config::Factors {
@@ -435,7 +452,8 @@ mod tests {
             "only the general rule lets people off"
         );
         let mut lent = person(&[]);
-        note_day_pass(&mut lent, "mfa-gauth", 7);
+        AuthenticationMut::of(&mut lent)
+            .set_factor("mfa-gauth", FactorProof::BypassCode { until: 7 });
         assert!(is_satisfied(&lent, &[Factor::Code], &strict));
     }
 }

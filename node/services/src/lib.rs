@@ -8,7 +8,9 @@
 //! - [`trial`]: what would happen to a URL, and to a person there
 //! - `rivals`: two definitions for one address; [`address`]: one that never counts; [`twins`]: two for one SAML application
 //! - [`access`], [`handlers`], [`participation`]: who may use a service, and with which session
-//! - [`factors`]: second factors, and which a session has; [`contexts`]: what SAML calls them
+//! - [`authentication`]: how a user authenticated; [`rules`]: conditions on attributes; [`roles`]: who is an operator
+//! - [`generations`]: when a service was disabled or deleted; [`user_view`]: what a protocol may read of a user
+//! - [`factors`]: the kinds of second factors; [`contexts`]: what SAML calls them
 //! - [`factor_policy`]: who needs one, and by which rule
 //! - [`release`]: which name and attributes it sees; [`key`]: what is encrypted for it; [`official`]: what SAML calls attributes
 //! - [`proxy`]: whether it may proxy; [`saml`]: the terms for SAML 2 service providers; [`uploaded`]: their metadata
@@ -19,6 +21,7 @@
 pub mod access;
 pub mod address;
 pub mod attributes;
+pub mod authentication;
 pub mod before;
 pub mod connect;
 pub mod contexts;
@@ -29,6 +32,7 @@ pub mod duo;
 pub mod factor_policy;
 pub mod factors;
 pub mod file;
+pub mod generations;
 pub mod handlers;
 mod index;
 pub mod json;
@@ -41,6 +45,8 @@ pub mod proxy;
 pub mod registry;
 pub mod release;
 mod rivals;
+pub mod roles;
+pub mod rules;
 pub mod saml;
 pub mod service_url;
 pub mod stored;
@@ -51,6 +57,7 @@ pub mod twins;
 pub mod uploaded;
 pub mod upstream;
 pub mod url;
+pub mod user_view;
 pub mod yaml;
 
 pub use definition::{RegisteredService, ResponseType};

@@ -17,7 +17,9 @@ use super::definition::{KeyPlace, RegisteredService};
 use super::release::{Choice, PersistentId};
 
 /// The scope that makes a request one of OpenID Connect.
-const OPENID: &str = "openid";
+pub const OPENID: &str = "openid";
+/// The scope for tokens that outlast the SSO session.
+pub const OFFLINE_ACCESS: &str = "offline_access";
 /// The scope with names.
 const PROFILE: &str = "profile";
 /// The claim with the user name.
@@ -34,7 +36,7 @@ pub struct OidcTerms {
     pub has_openid: bool,
     /// Where answers may go; ask [`RegisteredService::takes_redirect_uri`].
     pub redirect_uris: RedirectUris,
-    /// The scopes that it may ask for; empty for all.
+    /// The scopes that it may ask for; empty for all but [`OFFLINE_ACCESS`].
     pub scopes: Vec<String>,
     /// The ways in which it may get tokens.
     pub grants: Vec<Grant>,
@@ -154,13 +156,23 @@ pub fn names(settings: &castor_config::Oidc) -> Names {
 }
 
 impl OidcTerms {
-    /// Those of the asked scopes that the application may have.
-    pub fn allowed<'a>(&self, asked: &'a [String]) -> Vec<&'a str> {
-        let is_allowed = |scope: &&str| {
-            self.scopes.is_empty() || *scope == OPENID || self.scopes.iter().any(|s| s == scope)
-        };
-        let asked = asked.iter().map(String::as_str);
-        asked.filter(is_allowed).collect()
+    /// Whether the client may have this scope.
+    pub fn permits(&self, scope: &str) -> bool {
+        let is_named = self.scopes.iter().any(|named| named == scope);
+        match scope {
+            OPENID => true,
+            OFFLINE_ACCESS => is_named && self.grants.contains(&Grant::RefreshToken),
+            _ => is_named || self.scopes.is_empty(),
+        }
+    }
+
+    /// Those of the requested scopes that the client may have.
+    pub fn permitted(&self, requested: &[String]) -> Vec<String> {
+        requested
+            .iter()
+            .filter(|scope| self.permits(scope))
+            .cloned()
+            .collect()
     }
 
     /// Whether each scope brings its claims. Otherwise only `attributeReleasePolicy` decides, as in Apereo CAS.
@@ -210,7 +222,11 @@ impl RegisteredService {
     ) -> Option<PersonClaims> {
         let terms = self.oidc.as_ref()?;
         let released = self.release(person, &terms.client_id)?;
-        let scopes = terms.allowed(scopes);
+        let scopes: Vec<&str> = scopes
+            .iter()
+            .map(String::as_str)
+            .filter(|scope| terms.permits(scope))
+            .collect();
         let mut claims = if !terms.has_openid {
             names.select(names_of(&released.attributes), &released.attributes)
         } else if !scopes.contains(&OPENID) {

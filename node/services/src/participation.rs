@@ -4,8 +4,8 @@
 use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
 
-use super::attributes;
 use super::pattern::Pattern;
+use super::rules::{Condition, Truth};
 
 /// Facts about a session.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +44,23 @@ pub enum Participation {
 }
 
 impl Participation {
+    pub(crate) fn conditions(&self) -> Vec<Condition<'_>> {
+        match self {
+            Self::Attributes { rules, .. } => {
+                let each = rules.iter().flat_map(|(name, patterns)| {
+                    patterns
+                        .iter()
+                        .map(|pattern| Condition::matches(name, pattern))
+                });
+                each.collect()
+            }
+            Self::All(members) => members.iter().flat_map(Self::conditions).collect(),
+            Self::Always | Self::Never | Self::SinceAuthentication(_) | Self::SinceUse(_) => {
+                Vec::new()
+            }
+        }
+    }
+
     /// Whether this session is enough.
     pub fn accepts(&self, session: &SessionFacts<'_>) -> bool {
         match self {
@@ -55,11 +72,12 @@ impl Participation {
             Self::SinceUse(most) => session.now.saturating_sub(session.last_used) < *most,
             Self::Attributes { all, rules } => {
                 let holds = |(name, patterns): &(String, Vec<Pattern>)| {
-                    let attributes = &session.principal.attributes;
-                    attributes::seen_by_rules(attributes, name).any(|value| {
-                        // When a pattern cannot be decided, the person must sign in again.
-                        patterns.iter().any(|p| p.matches(value) == Ok(true))
-                    })
+                    let conditions = patterns
+                        .iter()
+                        .map(|pattern| Condition::matches(name, pattern));
+                    conditions
+                        .map(|one| one.evaluate_with_method(session.principal))
+                        .any(Truth::is_certain)
                 };
                 if *all {
                     rules.iter().all(holds)

@@ -19,9 +19,11 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use castor_proto::delta::{ServiceKey, ServiceUse};
+use castor_proto::ids::WallMs;
 use tokio::sync::watch;
 
 use super::definition::{Protocol, RegisteredService, Standing};
+use super::generations::{Definitions, Generations};
 use super::index::Index;
 use super::rivals::{self, Claim};
 use super::service_url::ServiceUrl;
@@ -182,6 +184,14 @@ impl Snapshot {
     pub fn blind(mut self) -> Self {
         self.is_blind = true;
         self
+    }
+
+    fn describe(&self, to: impl FnOnce(&Definitions<'_>)) {
+        to(&Definitions {
+            all: &self.ordered,
+            file_of: &|id| self.file_of(id),
+            has_unreadable: self.is_blind || self.in_force() < self.len(),
+        });
     }
 
     /// The services in the order in which they are tried.
@@ -370,6 +380,8 @@ pub struct Registry {
     current: ArcSwap<Snapshot>,
     /// What somebody is about to add.
     pub making: Making,
+    /// When services were disabled or deleted.
+    pub generations: Generations,
     changed: watch::Sender<()>,
 }
 
@@ -379,6 +391,7 @@ impl Registry {
         Self {
             current: ArcSwap::from_pointee(snapshot),
             making: Making::default(),
+            generations: Generations::default(),
             changed: watch::Sender::default(),
         }
     }
@@ -390,8 +403,17 @@ impl Registry {
 
     /// Puts another set in force; readers of the old one continue with it.
     pub fn replace(&self, snapshot: Snapshot) {
-        self.current.store(Arc::new(snapshot));
+        let snapshot = Arc::new(snapshot);
+        self.current.store(Arc::clone(&snapshot));
+        // Afterwards, so that no request gets a token from the old set after the noted time.
+        snapshot.describe(|definitions| self.generations.observe(definitions));
         self.changed.send_replace(());
+    }
+
+    /// Notes from now on when a service is disabled or deleted. `now` gives the ticket time.
+    pub fn watch_generations(&self, now: impl Fn() -> WallMs + Send + 'static) {
+        self.snapshot()
+            .describe(|definitions| self.generations.start(Box::new(now), definitions));
     }
 
     /// The set in force.

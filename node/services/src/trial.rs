@@ -11,12 +11,13 @@ use http::HeaderMap;
 
 use super::RegisteredService;
 use super::access::{Access, Asking};
+use super::authentication::Authentication;
 use super::definition::{Protocol, Standing};
 use super::factor_policy::{Demand, Entry, Why, general};
 use super::factors::Factor;
 use super::registry::{Snapshot, Uncovered};
 use super::release::{AttributeRelease, Choice, Condition, Released};
-use super::upstream;
+use super::rules::fit_into_session;
 use castor_api::saml::{NameId, SamlTrial};
 use castor_config as config;
 use castor_oidc::claims::Names;
@@ -191,7 +192,7 @@ pub fn at_client(
         .zip(known)
         .and_then(|(service, (person, _))| {
             let scopes = service.oidc.as_ref()?.scopes.clone();
-            let told = service.tell(&person, &scopes, names)?;
+            let told = service.tell(&as_in_session(&person), &scopes, names)?;
             let claims = told.claims.into_iter().map(|(name, value)| {
                 let text = value
                     .as_str()
@@ -256,12 +257,19 @@ fn person(service: &RegisteredService, url: &str, user: TrialPerson, now: WallMs
     let refused = refused(service, principal, handler, &asking);
     let demand = || factor_needed(service, principal, &user, now);
     Person {
-        released: service.release(principal, url),
+        released: service.release(&as_in_session(principal), url),
         demand: refused.is_none().then(demand),
         name: principal.id.clone(),
         name_id: None,
         refused,
     }
+}
+
+/// The user without the attributes that no session could release.
+pub fn as_in_session(user: &Principal) -> Principal {
+    let mut user = user.clone();
+    fit_into_session(&mut user, std::iter::empty());
+    user
 }
 
 /// The second factor that a person needs at an application, with a request that asks for none itself.
@@ -293,7 +301,7 @@ fn refused(
     handler: &'static str,
     asking: &Asking<'_>,
 ) -> Option<TrialRefusal> {
-    let provider = upstream::provider(principal);
+    let provider = Authentication::of(principal).provider();
     match service.access(principal, handler, asking) {
         Access::Granted => None,
         Access::Closed => Some(closed(service).unwrap_or(TrialRefusal::Closed)),
@@ -302,7 +310,7 @@ fn refused(
             None => TrialRefusal::Password,
             Some(name) => TrialRefusal::Provider(name.to_owned()),
         }),
-        Access::Refused | Access::Factor => {
+        Access::Refused | Access::Unknown => {
             Some(TrialRefusal::Rules(service.access.objections(principal)))
         }
     }

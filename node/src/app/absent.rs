@@ -4,7 +4,7 @@
 //! while the directory does not answer, returns nobody, or misses many people at once, because then the directory itself
 //! has a problem. After it has refused the account of the node, nobody is looked for, because that could lock the account.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,11 +21,15 @@ use castor_authn::Authenticator as _;
 use castor_authn::ldap::LdapAuthenticator;
 use castor_config::lists::are_few;
 use castor_operators::admin::{Actor, Admin, Filter, LIMIT_MAX};
+use castor_services::authentication::Authentication;
 
 /// Longest time before the second look for a missing user.
 const AGAIN_MAX: Duration = Duration::from_secs(30);
 /// Look-ups that may fail before the directory counts as silent.
 const FAILURES_MAX: usize = 5;
+
+/// The names of logged-in users, each with the account ids that its sessions have recorded.
+type Users = BTreeMap<String, BTreeSet<String>>;
 
 /// Checks the people of all directories as long as the node runs, also of those that a reload brings. Notes in `troubles` what is
 /// wrong with a directory.
@@ -91,9 +95,9 @@ async fn end_absent(
 }
 
 /// This node's share of the people who signed in with a directory.
-async fn signed_in(handle: &Handle, directory: &str) -> BTreeSet<String> {
+async fn signed_in(handle: &Handle, directory: &str) -> Users {
     let Ok(status) = handle.status().await else {
-        return BTreeSet::new();
+        return Users::new();
     };
     let ready = status
         .peers
@@ -109,7 +113,7 @@ async fn signed_in(handle: &Handle, directory: &str) -> BTreeSet<String> {
         let [a, b, ..] = *blake3::hash(name.as_bytes()).as_bytes();
         Some(usize::from(u16::from_le_bytes([a, b])) % nodes.len()) == own
     };
-    let mut people = BTreeSet::new();
+    let mut people = Users::new();
     handle.store().visit(TicketKind::Tgt, &mut |entry| {
         let body = entry.body.as_ref().filter(|_| entry.destroyed.is_none());
         if let Some(Ok(body)) = body.map(|body| TicketBody::decode(body))
@@ -117,7 +121,10 @@ async fn signed_in(handle: &Handle, directory: &str) -> BTreeSet<String> {
             && tgt.handler == directory
             && is_own(&tgt.principal.id)
         {
-            people.insert(tgt.principal.id);
+            let id = Authentication::of(&tgt.principal)
+                .account_id()
+                .map(str::to_owned);
+            people.entry(tgt.principal.id).or_default().extend(id);
         }
         true
     });
@@ -128,7 +135,7 @@ async fn signed_in(handle: &Handle, directory: &str) -> BTreeSet<String> {
 /// missing ones do not count.
 async fn absent(
     directory: &LdapAuthenticator,
-    people: &BTreeSet<String>,
+    people: &Users,
     pause: Duration,
     trouble: &Trouble,
 ) -> BTreeSet<String> {
@@ -155,6 +162,10 @@ async fn absent(
     // Tells whether the directory still shows people.
     again.extend(first.there.clone());
     sleep(pause).await;
+    let again = people.iter().filter(|(name, _)| again.contains(*name));
+    let again = again
+        .map(|(name, ids)| (name.clone(), ids.clone()))
+        .collect();
     let Some(second) = look(directory, &again).await else {
         return BTreeSet::new();
     };
@@ -178,16 +189,26 @@ struct Look {
 }
 
 /// Looks for people; `None` if the directory does not answer.
-async fn look(directory: &LdapAuthenticator, people: &BTreeSet<String>) -> Option<Look> {
+async fn look(directory: &LdapAuthenticator, people: &Users) -> Option<Look> {
     let mut look = Look::default();
     let mut failures = 0;
     // Searches by the attribute `user_name`, because the name that people type to sign in may be another attribute.
     let called = |name| directory.directory().with(directory.user_name(), name);
-    for name in people {
+    for (name, ids) in people {
         match called(Some(name)).await {
             Ok(entries) => match entries.as_slice() {
                 [] => drop(look.missing.insert(name.clone())),
                 [one] if is_disabled(one) => drop(look.disabled.insert(name.clone())),
+                // The name has a new owner.
+                [one]
+                    if !ids.is_empty()
+                        && directory
+                            .identity(one)
+                            .id()
+                            .is_some_and(|id| !ids.contains(id)) =>
+                {
+                    look.missing.insert(name.clone());
+                }
                 _ => look.there = Some(name.clone()),
             },
             Err(error) => {
@@ -250,7 +271,10 @@ mod tests {
         let degraded = Degraded::new(IntGauge::new("g", "g").unwrap());
         let trouble = Troubles::new(&degraded).of_one();
         let directory = directory("", answer).await;
-        let people = people.iter().map(|&name| name.to_owned()).collect();
+        let people = people
+            .iter()
+            .map(|&name| (name.to_owned(), BTreeSet::new()))
+            .collect();
         let absent = absent(&directory, &people, Duration::ZERO, &trouble).await;
         (absent.into_iter().collect(), degraded.lines().join("\n"))
     }

@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 use super::parts::{Base, Shared};
 use super::routers::Routers;
 use super::saml::Sources;
-use super::{AppError, absent, directories, documents, leavers, reloads};
+use super::{AppError, absent, directories, documents, generations, leavers, reloads};
 use castor_cluster::vote_recovery;
 use castor_config::clock;
 use castor_ops::reload::Reloader;
@@ -36,6 +36,12 @@ impl Assembly {
         if shared.documents.is_some() {
             let folder = &checked.loaded.config.node.state_folder;
             shared.lists.remember_in(folder);
+        } else {
+            let tickets = shared.tickets.clone();
+            checked
+                .services
+                .registry()
+                .watch_generations(move || tickets.now());
         }
         Ok(Self {
             reloader: Arc::new(reloads::reloader(checked, &shared)),
@@ -78,6 +84,14 @@ impl Assembly {
                 handle.clone(),
                 Arc::clone(reloader),
                 saml.clone(),
+                checked.services.registry(),
+            ))
+        });
+        let generations = shared.documents.clone().map(|documents| {
+            tokio::spawn(generations::follow(
+                documents,
+                checked.services.registry(),
+                shared.rng.clone(),
             ))
         });
         let tickets = shared.tickets.clone();
@@ -96,6 +110,7 @@ impl Assembly {
         let advice = tokio::spawn(operators.clone().follow_capacity());
         documents
             .chain(others)
+            .chain(generations)
             .chain(peaks)
             .chain(votes)
             .chain([advice])

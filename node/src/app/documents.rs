@@ -12,8 +12,8 @@ use castor_cluster::documents::name_ids::{self, NAME_IDS};
 use castor_cluster::documents::oidc_key;
 use castor_cluster::documents::saml_key::StoredKey;
 use castor_cluster::documents::{
-    CONSENT, Change, Documents, OIDC_KEY, Parts, SAML_KEY, SAML_METADATA, SECOND_FACTOR, SERVICE,
-    SETTING, Stored,
+    CONSENT, Change, Documents, GENERATIONS, OIDC_KEY, Parts, SAML_KEY, SAML_METADATA,
+    SECOND_FACTOR, SERVICE, SETTING, Stored,
 };
 use castor_cluster::questions::Questions;
 use castor_config::Live;
@@ -22,6 +22,7 @@ use castor_config::cluster_settings::{Settings, Shared, Unfit};
 use castor_ops::metrics::Metrics;
 use castor_ops::reload::Reloader;
 use castor_preflight::Checked;
+use castor_services::Registry;
 use castor_services::file::ServiceFolder;
 use castor_services::stored::StoredDefinition;
 use castor_services::twins::Single;
@@ -167,6 +168,7 @@ pub(super) fn judge(
         Ok(Vec::new())
     };
     documents.judge_by(CONSENT, Arc::new(consents));
+    documents.judge_by(GENERATIONS, Arc::new(super::generations::judge));
     // Every node verifies it again before it uses it.
     documents.judge_by(SAML_METADATA, Arc::new(|_: &[Change]| Ok(Vec::new())));
 }
@@ -213,12 +215,17 @@ pub(super) async fn follow(
     handle: Handle,
     reloader: Arc<Reloader>,
     saml: Sources,
+    services: Arc<Registry>,
 ) {
     let mut changes = documents.changes();
     documents.caught_up().await;
     let mut known = (*changes.borrow_and_update(), in_force(&documents));
     apply(&documents, &live, &reloader).await;
     saml.read().await;
+    // Only now are the definitions those of the cluster.
+    super::generations::merge(&documents, &services);
+    let clock = handle.clone();
+    services.watch_generations(move || clock.now());
     handle.hold_back(false);
     while changes.changed().await.is_ok() {
         let now = (*changes.borrow_and_update(), in_force(&documents));
@@ -236,7 +243,7 @@ pub(super) async fn follow(
 /// are needed; people change the former all the time, and an import of the latter makes many changes.
 fn in_force(documents: &Documents) -> u128 {
     let versions = documents.versions().read();
-    versions.digest_without(&[SECOND_FACTOR, CONSENT, NAME_IDS])
+    versions.digest_without(&[SECOND_FACTOR, CONSENT, NAME_IDS, GENERATIONS])
 }
 
 async fn apply(documents: &Documents, live: &Live, reloader: &Arc<Reloader>) {

@@ -7,6 +7,7 @@ mod absent;
 pub mod assembly;
 mod directories;
 pub mod documents;
+mod generations;
 mod help_desk;
 mod leavers;
 pub mod lists;

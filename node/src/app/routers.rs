@@ -222,7 +222,7 @@ fn saml_trial(shared: &Shared, services: Arc<Registry>) -> RunSamlTrial {
         let now = clock::timestamp(tickets.date_now());
         let runtime = tokio::runtime::Handle::current();
         runtime.block_on(saml.prepare_trial(&services, entity_id, now));
-        saml.try_visit((&live.load(), now), (service, entity_id), person)
+        saml.try_visit(&live.load(), now, service, entity_id, person)
     })
 }
 

@@ -4,7 +4,7 @@
 //! more; whoever gets the name of somebody else does not get their answers. An answer can be lost when two nodes write at once, or
 //! on one side of a divided cluster. Then the person is asked again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -24,8 +24,6 @@ pub const TELLS: &str = "attribute-notice";
 /// What stands before an application of which a person was told, and not asked. So a notice never counts as a consent, and an
 /// older release keeps the difference.
 const NOTICE: &str = "notice:";
-/// The scope that stands for access while the person is away.
-pub const LASTING: &str = "offline_access";
 
 /// Most bytes of what one person has allowed, before compression. That is enough for about a hundred applications.
 const BYTES_MAX: usize = 16 << 10;
@@ -33,6 +31,9 @@ const BYTES_MAX: usize = 16 << 10;
 const COMPRESSION: u8 = 9;
 /// How often a change begins anew because another one was faster.
 const ATTEMPTS: usize = 5;
+/// Most revocations that are kept for one user. The oldest are dropped.
+const REVOKED_MAX: usize = 32;
+
 /// The author. The real one is in the document, which is sealed.
 const CASTOR: &str = "castor";
 
@@ -41,7 +42,7 @@ const CASTOR: &str = "castor";
 pub struct Disclosure {
     /// What the application calls itself, such as a client id; for a notice, what [`noticed`] reads.
     pub application: String,
-    /// The scopes for which it asks; with [`LASTING`] if it can read all this again later.
+    /// The scopes for which it asks; with `offline_access` if it can read all this again later.
     pub scopes: BTreeSet<String>,
     /// The attributes, each with its values.
     pub attributes: Vec<(String, Vec<String>)>,
@@ -73,6 +74,9 @@ pub struct Answers {
     pub owner: String,
     /// The latest answer comes last.
     pub allowed: Vec<Allowed>,
+    /// The date at which the user last took back the consent for a client. Its earlier tokens stay invalid.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub revoked: BTreeMap<String, u64>,
 }
 
 /// The application of a notice; `None` for that of a consent.
@@ -129,11 +133,12 @@ impl Answers {
 
     /// The document, without the oldest answers if it would be too long; `None` if there is no answer.
     fn write(&mut self) -> Option<String> {
-        while !self.allowed.is_empty() {
+        while !(self.allowed.is_empty() && self.revoked.is_empty()) {
             let json = serde_json::to_vec(self).ok()?;
             if json.len() <= BYTES_MAX {
                 return Some(URL_SAFE_NO_PAD.encode(compress_to_vec(&json, COMPRESSION)));
             }
+            self.allowed.first()?;
             self.allowed.remove(0);
         }
         None
@@ -170,6 +175,17 @@ impl Answers {
         }
         self.remove(&new.application);
         self.allowed.push(new);
+    }
+
+    fn revoke(&mut self, application: &str, now: u64) {
+        if self.of(application).is_some() && noticed(application).is_none() {
+            self.revoked.insert(application.to_owned(), now);
+        }
+        if self.revoked.len() > REVOKED_MAX {
+            let oldest = self.revoked.values().min().copied();
+            self.revoked.retain(|_, date| Some(*date) != oldest);
+        }
+        self.remove(application);
     }
 
     fn remove(&mut self, application: &str) {
@@ -209,6 +225,11 @@ impl Consents {
     /// What somebody has allowed under this name, whoever that was; `None` if there is nothing that this node can read.
     pub fn under(&self, person: &str) -> Option<Answers> {
         self.open(&self.latest(person)?).ok()
+    }
+
+    /// When a user last took back the consent for a client.
+    pub fn revoked_at(&self, user: &str, client_id: &str) -> Option<u64> {
+        self.under(user)?.revoked.get(client_id).copied()
     }
 
     /// What a person has allowed.
@@ -266,8 +287,9 @@ impl Consents {
         person: &str,
         identity: &Identity,
         application: &str,
+        now: u64,
     ) -> Result<(), ChangeRefusal> {
-        let remove = |answers: &mut Answers| answers.remove(application);
+        let remove = |answers: &mut Answers| answers.revoke(application, now);
         self.change(person, identity, remove).await
     }
 
@@ -372,8 +394,9 @@ mod tests {
     #[test]
     fn a_document_is_small_and_loses_its_oldest_answers_when_it_is_full() {
         let attributes = ["sub", "email", "name", "given_name", "family_name"];
-        let scopes = ["openid", "profile", "email", LASTING];
+        let scopes = ["openid", "profile", "email", "offline_access"];
         let mut answers = Answers {
+            revoked: Default::default(),
             person: "casuser".to_owned(),
             owner: "ldap:0f2c4b8e-5f0a-4a63-9b9c-5d1e7c1f6a55".to_owned(),
             allowed: Vec::new(),

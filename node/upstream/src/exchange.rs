@@ -92,7 +92,30 @@ pub struct Claims {
     pub help: Option<String>,
 }
 
+/// The claims by which IdPs say whether they have verified the mail address.
+pub(crate) const VERIFIED: [&str; 3] = ["email_verified", "xms_edov", "verified_email"];
+/// The SAML attribute in which Entra ID sends groups, and the one that replaces it if there are too many.
+const ENTRA_GROUPS: &str = "http://schemas.microsoft.com/ws/2008/06/identity/claims/groups";
+const ENTRA_GROUPS_LINK: &str = "http://schemas.microsoft.com/claims/groups.link";
+
 impl Claims {
+    /// Whether the IdP says that it has not verified the mail address. Anybody may have typed it then.
+    pub(crate) fn denies_mail(&self) -> bool {
+        let mut flags = VERIFIED.iter().flat_map(|name| self.values(name));
+        flags.any(|flag| flag.eq_ignore_ascii_case("false") || flag == "0")
+    }
+
+    /// Whether the IdP has values of a claim, but sent only a reference to them (OIDC Core, 5.6.2).
+    pub(crate) fn withholds(&self, name: &str) -> bool {
+        let has = |name: &str| !self.values(name).is_empty();
+        let is_referenced = match name {
+            "groups" if self.values("hasgroups") == ["true"] => true,
+            ENTRA_GROUPS => has(ENTRA_GROUPS_LINK),
+            _ => has(&format!("_claim_names.{name}")),
+        };
+        is_referenced && !has(name)
+    }
+
     /// The values of an attribute with exactly this name.
     pub fn values(&self, name: &str) -> &[String] {
         let found = self.attributes.iter().find(|(own, _)| own == name);

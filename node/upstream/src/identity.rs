@@ -3,12 +3,13 @@
 //! Promises: a provider names only the accounts that its pattern allows. Somebody without an account never gets the name of an
 //! account, nor one that belongs to another provider.
 
-use castor_authn::{Admission, Chain, Rejection};
+use castor_authn::{AccountDetails, Admission, Admitted, Chain, Rejection};
 use castor_config::Config;
-use castor_config::upstream::{Account, HANDLER, Protocol};
+use castor_config::upstream::{Account, HANDLER, Protocol, is_mail_claim};
 use castor_proto::ticket::Principal;
 use castor_services::attributes::{self, Attributes};
-use castor_services::factors::{Factor, without_marks};
+use castor_services::authentication::is_mark;
+use castor_services::factors::Factor;
 
 use crate::exchange::{Cause, Claims, Failure};
 use crate::provider::Provider;
@@ -19,14 +20,12 @@ const NAME_MAX: usize = 256;
 /// Somebody who may sign in.
 #[derive(Debug, Clone)]
 pub struct Person {
-    /// With the attributes of the account, and those of the provider that come in.
-    pub principal: Principal,
-    /// The handler that has the account, or [`HANDLER`].
-    pub handler: &'static str,
-    /// Whether a source of attributes did not answer.
-    pub is_incomplete: bool,
+    /// The account, with the attributes of the provider that come in. Without an account the handler is [`HANDLER`].
+    pub account: Admitted,
     /// The attributes that came from the provider.
     pub added: Vec<String>,
+    /// Those that would have come, but the provider sent only a reference.
+    pub withheld: Vec<String>,
     /// The id of the second factor for which the sign-in counts.
     pub factor: Option<String>,
 }
@@ -48,17 +47,25 @@ impl Provider {
             Account::Required => account(&name, people).await,
             Account::None => self.stranger(&name, people, config).await,
         };
-        let (mut principal, handler, is_incomplete) = found.map_err(|it| it.of_user(&name))?;
+        let mut account = found.map_err(|it| it.of_user(&name))?;
+        let own = &mut account.principal.attributes;
+        let comes_in = |name: &String| attributes::get(own, name).is_none() && !is_mark(name);
+        let withheld = settings
+            .attributes
+            .iter()
+            .filter(|(theirs, _)| claims.withholds(theirs));
+        let withheld = withheld
+            .map(|(_, ours)| ours.clone())
+            .filter(comes_in)
+            .collect();
         let mut added = self.attributes_in(claims);
-        added.retain(|(name, _)| attributes::get(&principal.attributes, name).is_none());
+        added.retain(|(name, _)| comes_in(name));
         let names = added.iter().map(|(name, _)| name.clone()).collect();
-        principal.attributes.extend(added);
-        principal.attributes = without_marks(principal.attributes);
+        own.extend(added);
         Ok(Person {
-            principal,
-            handler,
-            is_incomplete,
+            account,
             added: names,
+            withheld,
             factor: self.factor_in(claims),
         })
     }
@@ -103,6 +110,11 @@ impl Provider {
             return refuse(format!("domains: {user} is not in one of them"));
         }
         for (name, wanted) in &settings.require {
+            if claims.withholds(name) {
+                return refuse(format!(
+                    "require: the provider sent a link in place of the values of {name}"
+                ));
+            }
             if !claims.values(name).iter().any(|one| wanted.contains(one)) {
                 return refuse(format!("require: {name} has none of the values"));
             }
@@ -131,7 +143,7 @@ impl Provider {
         name: &str,
         people: &Chain,
         config: &Config,
-    ) -> Result<Found, Failure> {
+    ) -> Result<Admitted, Failure> {
         let owner = config
             .authn
             .upstream
@@ -169,15 +181,18 @@ impl Provider {
             id: name.to_owned(),
             attributes: Vec::new(),
         };
-        Ok((principal, HANDLER, false))
+        Ok(Admitted {
+            principal,
+            details: AccountDetails::default(),
+            handler: HANDLER,
+            without: Vec::new(),
+        })
     }
 
     /// The attributes that come in, under their names here.
     fn attributes_in(&self, claims: &Claims) -> Attributes {
         let mut found = Attributes::new();
-        // Anybody may have typed such an address.
-        let is_doubted =
-            |name: &str| name == "email" && claims.values("email_verified") == ["false"];
+        let is_doubted = |name: &str| is_mail_claim(name) && claims.denies_mail();
         for (theirs, ours) in self
             .settings
             .attributes
@@ -212,12 +227,9 @@ impl Provider {
     }
 }
 
-/// A person, their handler, and whether a source of attributes did not answer.
-type Found = (Principal, &'static str, bool);
-
-async fn account(name: &str, people: &Chain) -> Result<Found, Failure> {
+async fn account(name: &str, people: &Chain) -> Result<Admitted, Failure> {
     match people.admit(name).await {
-        Admission::Yes(found) => Ok((found.principal, found.handler, !found.without.is_empty())),
+        Admission::Yes(found) => Ok(*found),
         Admission::No(Rejection::UnknownUser) => Err(Cause::NoAccount.because(
             "no account has the name; a directory finds people only with bind_dn or anonymous searches",
         )),

@@ -15,6 +15,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::calls::{Calls, Question};
+use crate::exchange::VERIFIED;
 use crate::exchange::{
     Cause, Claims, Failure, Hop, Logout, Message, RemoteSession, Request, invalid,
 };
@@ -23,8 +24,6 @@ use crate::provider::{Provider, secret};
 
 /// Longest id token that a session keeps for its sign-out, in bytes. Each node has it in memory, and an address must hold it.
 const HINT_MAX: usize = 3 << 10;
-/// The claims by which providers say that they have verified `email`.
-const VERIFIED: [&str; 2] = ["email_verified", "xms_edov"];
 
 pub(crate) struct Oidc {
     settings: upstream::Oidc,
@@ -207,7 +206,7 @@ impl Oidc {
                 .iter()
                 .any(|it| it == "true" || it == "1")
         };
-        claims.is_mail_unverified = !VERIFIED.iter().any(is_true);
+        claims.is_mail_unverified = claims.denies_mail() || !VERIFIED.iter().any(is_true);
         // A private account at Google can have any verified address.
         let is_of_domain = || claims.values("hd").iter().any(|it| provider.has_domain(it));
         if document.issuer == GOOGLE && !provider.settings.domains.is_empty() && !is_of_domain() {

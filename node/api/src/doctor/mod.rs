@@ -2,6 +2,7 @@
 //!
 //! [`picture`] has what nodes tell; [`nodes`], [`hosts`] and [`upstreams`] judge it. There is no secret and no personal data in it.
 
+mod accounts;
 mod duo;
 mod finding;
 mod hosts;
@@ -46,6 +47,7 @@ pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
         ("space for logs", hosts::space(picture)),
         ("time-outs", hosts::times(&picture.settings)),
     ];
+    checks.extend(accounts::examine(picture).map(|outcome| ("accounts after login", outcome)));
     checks.extend(upstreams::examine(picture, now).map(|outcome| ("other providers", outcome)));
     checks
 }

@@ -196,6 +196,12 @@ pub struct Picture {
     pub in_federation: bool,
     /// The names of applications that accept only Duo, where it is not set up.
     pub without_duo: Vec<String>,
+    /// The directories that cannot be asked about an account without its password.
+    #[serde(default)]
+    pub unchecked_directories: Vec<String>,
+    /// The IdPs whose users have no account.
+    #[serde(default)]
+    pub unchecked_providers: Vec<String>,
     /// Why the health check of Duo has failed at the asked node.
     pub duo_failure: Option<String>,
     pub upstreams: Upstreams,

@@ -21,6 +21,14 @@ use castor_config::{self as config, Merge};
 /// Most rows for one user.
 const ROWS_MAX: usize = 1_000;
 
+/// What a source has about a user.
+#[derive(Default)]
+pub(super) struct Answer {
+    pub(super) attributes: Attributes,
+    /// Whether the source may have more.
+    pub(super) is_truncated: bool,
+}
+
 /// PostgreSQL turns every column into text, and numbers keep their notation. The line break is needed because the
 /// configured query may end with a comment.
 const POSTGRES: [&str; 2] = [
@@ -89,12 +97,16 @@ impl Database {
     }
 
     /// The attributes of the user with these parameters.
-    pub(super) async fn ask(self: &Arc<Self>, values: &[String]) -> Result<Attributes, String> {
+    pub(super) async fn ask(self: &Arc<Self>, values: &[String]) -> Result<Answer, String> {
         let (database, values) = (Arc::clone(self), values.to_vec());
         // Goes on after the request has ended, because a connection in the middle of an answer cannot be used again.
         let asked = tokio::spawn(async move { database.rows(&values).await });
         let rows = asked.await.map_err(|error| error.to_string())??;
-        self.collected(rows)
+        let is_truncated = rows.len() >= ROWS_MAX;
+        Ok(Answer {
+            attributes: self.collected(rows)?,
+            is_truncated,
+        })
     }
 
     async fn rows(&self, values: &[String]) -> Result<Vec<Attributes>, String> {

@@ -9,6 +9,7 @@ mod database;
 mod file;
 mod query;
 
+use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -17,13 +18,13 @@ use moka::future::Cache;
 use prometheus::core::Collector;
 use prometheus::{IntCounterVec, Opts};
 
+pub use super::attribute_list::{Attributes, normalize};
 use super::in_force::interned;
 use super::ldap::{LdapAuthenticator, renamed};
-pub use super::session_attributes::{ATTRIBUTES_MAX, Attributes, bounded};
 use super::{Authenticator as _, InForce};
 use castor_config::clock;
 use castor_config::{self as config, Merge};
-use database::Database;
+use database::{Answer, Database};
 pub use file::People;
 
 /// Most bytes of answers in the cache of a source.
@@ -31,18 +32,42 @@ const KEPT_MAX: u64 = 64 << 20;
 /// Pause after an optional source did not answer; without it, each sign-in would wait for the source.
 const SILENT: Duration = Duration::from_secs(5);
 
+/// A source that did not answer in full, so that values of its attributes may be missing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IncompleteSource {
+    /// Its name.
+    pub name: &'static str,
+    /// The attributes that it gives; empty if the settings do not list them.
+    pub attributes: Vec<String>,
+    /// Whether it would also change an attribute that the user has already.
+    pub changes_values: bool,
+    /// Whether it answered, but has more rows than are read.
+    pub is_truncated: bool,
+}
+
+/// What a source has added to a user.
+#[derive(Debug, Clone, Copy)]
+pub struct Added {
+    /// The number of attributes.
+    pub count: usize,
+    /// Whether the source may have more values.
+    pub is_truncated: bool,
+}
+
 /// One source of attributes.
 pub struct Source {
     name: &'static str,
     kind: Kind,
     /// Pairs of the name in the source and the name for applications; empty for all attributes.
     attributes: Vec<(String, String)>,
+    /// The names of its attributes for applications; empty if they are not listed.
+    names: Vec<String>,
     merge: Merge,
     is_optional: bool,
     /// The handlers whose users it is asked about; empty for all.
     handlers: Vec<String>,
     silent_since: Mutex<Option<Instant>>,
-    kept: Cache<Vec<String>, Arc<Attributes>>,
+    kept: Cache<Vec<String>, Arc<Answer>>,
 }
 
 enum Kind {
@@ -83,6 +108,18 @@ impl Source {
             Kind::Ldap(_) => Vec::new(),
             Kind::Database(_) | Kind::File(_) => renamed(&settings.attributes),
         };
+        let of_directory = settings.ldap.iter().flat_map(|directory| {
+            let groups = directory.groups.iter().map(|groups| groups.name.clone());
+            renamed(&directory.attributes)
+                .into_iter()
+                .map(|(_, name)| name)
+                .chain(groups)
+        });
+        let names = renamed(&settings.attributes)
+            .into_iter()
+            .map(|(_, name)| name)
+            .chain(of_directory)
+            .collect();
         let keep = match &kind {
             // A file is in memory already and needs no cache.
             Kind::File(_) => Duration::ZERO,
@@ -92,12 +129,13 @@ impl Source {
             name: interned(&settings.name),
             kind,
             attributes,
+            names,
             merge: settings.merge,
             is_optional: settings.optional,
             handlers: settings.handlers.clone(),
             silent_since: Mutex::default(),
             kept: Cache::builder()
-                .weigher(|_, found: &Arc<Attributes>| weight(found))
+                .weigher(|_, found: &Arc<Answer>| weight(&found.attributes))
                 .max_capacity(if keep.is_zero() { 0 } else { KEPT_MAX })
                 .time_to_live(keep)
                 .build(),
@@ -130,7 +168,7 @@ impl Source {
     ///
     /// # Errors
     /// The source gave no answer, or a wrong one; the text is for the log.
-    async fn ask(&self, person: &Principal) -> Result<Arc<Attributes>, String> {
+    async fn ask(&self, person: &Principal) -> Result<Arc<Answer>, String> {
         let key = match &self.kind {
             Kind::Database(database) => match database.values(person) {
                 Some(values) => values,
@@ -140,13 +178,17 @@ impl Source {
             Kind::File(_) | Kind::Ldap(_) => vec![person.id.clone()],
         };
         let asked = async {
-            let found = match &self.kind {
-                Kind::Database(database) => database.ask(&key).await?,
-                Kind::File(people) => people.get(&person.id),
-                Kind::Ldap(directory) => directory.attributes_of(&person.id).await?,
+            let whole = |attributes| Answer {
+                attributes,
+                is_truncated: false,
             };
-            // The cache keeps no more than a session can hold.
-            Ok::<_, String>(Arc::new(bounded(self.taken(found), &person.id)))
+            let mut answer = match &self.kind {
+                Kind::Database(database) => database.ask(&key).await?,
+                Kind::File(people) => whole(people.get(&person.id)),
+                Kind::Ldap(directory) => whole(directory.attributes_of(&person.id).await?),
+            };
+            answer.attributes = normalize(self.taken(answer.attributes));
+            Ok::<_, String>(Arc::new(answer))
         };
         match self.kept.policy().max_capacity() {
             Some(0) => asked.await,
@@ -158,11 +200,11 @@ impl Source {
         }
     }
 
-    /// Adds the attributes of this source to a user, and returns their number.
+    /// Adds the attributes of this source to a user.
     ///
     /// # Errors
     /// As [`Self::ask`].
-    pub async fn add_to(&self, person: &mut Principal) -> Result<usize, String> {
+    pub async fn add_to(&self, person: &mut Principal) -> Result<Added, String> {
         let silent_since = || {
             self.silent_since
                 .lock()
@@ -175,8 +217,20 @@ impl Source {
         let found = self.ask(person).await;
         *silent_since() = found.is_err().then(clock::monotonic);
         let found = found?;
-        merge(&mut person.attributes, &found, self.merge);
-        Ok(found.len())
+        merge(&mut person.attributes, &found.attributes, self.merge);
+        Ok(Added {
+            count: found.attributes.len(),
+            is_truncated: found.is_truncated,
+        })
+    }
+
+    fn describe_incomplete(&self, is_truncated: bool) -> IncompleteSource {
+        IncompleteSource {
+            name: self.name,
+            attributes: self.names.clone(),
+            changes_values: is_truncated || self.merge != Merge::First,
+            is_truncated,
+        }
     }
 
     /// The attribute that the look-up needs and the user does not have.
@@ -240,23 +294,28 @@ impl Sources {
         Ok(Self { all, looked })
     }
 
-    /// Adds the attributes of all sources to a user. Returns the optional sources that did not answer; `None` if a
+    /// Adds the attributes of all sources to a user. Returns those that did not answer in full; `None` if a
     /// required one failed.
     pub async fn complete(
         &self,
         person: &mut Principal,
         handler: &str,
-    ) -> Option<Vec<&'static str>> {
+    ) -> Option<Vec<IncompleteSource>> {
         let mut missing = Vec::new();
         for source in self.all.iter().filter(|source| source.is_for(handler)) {
             let answer = source.add_to(person).await;
             let outcome = match &answer {
-                Ok(0) => "nothing",
+                Ok(Added { count: 0, .. }) => "nothing",
                 Ok(_) => "found",
                 Err(_) => "failed",
             };
             self.looked.with_label_values(&[source.name, outcome]).inc();
             match answer {
+                Ok(added) if added.is_truncated => missing.push(source.describe_incomplete(true)),
+                // Its query needs an attribute that an earlier source may have.
+                Ok(_) if !missing.is_empty() && source.lacks(person).is_some() => {
+                    missing.push(source.describe_incomplete(false))
+                }
                 Ok(_) => {}
                 Err(error) if source.is_optional => {
                     tracing::warn!(
@@ -264,7 +323,7 @@ impl Sources {
                         error,
                         "a user signs in without the attributes of this source"
                     );
-                    missing.push(source.name);
+                    missing.push(source.describe_incomplete(false));
                 }
                 Err(error) => {
                     tracing::error!(
@@ -276,7 +335,7 @@ impl Sources {
                 }
             }
         }
-        person.attributes = bounded(std::mem::take(&mut person.attributes), &person.id);
+        person.attributes = normalize(std::mem::take(&mut person.attributes));
         Some(missing)
     }
 }
@@ -291,11 +350,13 @@ fn merge(into: &mut Attributes, found: &Attributes, rule: Merge) {
                 Merge::First => {}
                 Merge::Replace => there.clone_from(values),
                 Merge::Append => {
-                    for value in values {
-                        if !there.contains(value) {
-                            there.push(value.clone());
-                        }
-                    }
+                    let mut known: HashSet<String> = there.iter().cloned().collect();
+                    there.extend(
+                        values
+                            .iter()
+                            .filter(|value| known.insert((*value).clone()))
+                            .cloned(),
+                    );
                 }
             },
         }

@@ -30,15 +30,16 @@ use castor_proto::ticket::Principal;
 use prometheus::core::Collector;
 use tokio::time::Instant;
 
+use super::attribute_list::Attributes;
 use super::costs::{Costs, NameKey};
 use super::entries::{self, Entry, Mistake};
 use super::password::{Cost, HashPool, StoredHash};
-use super::session_attributes::{ATTRIBUTES_MAX, Attributes};
 use super::spelling::{self, Spellings};
 use super::{
     AccountDetails, Authenticator, BoxFuture, Credential, Identity, Rejection, Trace, Verdict,
 };
 use castor_config::Authn;
+use castor_config::SESSION_ATTRIBUTES_MAX;
 use castor_config::clock::Rng;
 use castor_config::text::{self, NotText};
 use roll::Roll;
@@ -574,8 +575,8 @@ pub(super) fn attributes(table: toml::map::Map<String, toml::Value>) -> Result<A
         };
         let values = values.ok_or_else(|| format!("{name} must be a text or a list of texts"))?;
         bytes += name.len() + values.iter().map(String::len).sum::<usize>();
-        if bytes > ATTRIBUTES_MAX {
-            return Err(format!("more than {ATTRIBUTES_MAX} bytes"));
+        if bytes > SESSION_ATTRIBUTES_MAX {
+            return Err(format!("more than {SESSION_ATTRIBUTES_MAX} bytes"));
         }
         out.push((name, values));
     }

@@ -18,10 +18,10 @@ use castor_proto::ticket::Principal;
 use prometheus::core::Collector;
 use zeroize::Zeroizing;
 
+use super::attribute_list::{Attributes, normalize};
 use super::expiry;
 use super::in_force::interned;
 use super::pools::Pools;
-use super::session_attributes::{Attributes, bounded};
 use super::spelling::{composed, composed_secret, folded};
 use super::{
     AccountDetails, Authenticator, BoxFuture, Credential, Identity, NewPassword, Rejection, Trace,
@@ -221,12 +221,12 @@ impl LdapAuthenticator {
     /// The principal for an entry that was found by the name `typed`; `None` if the entry has no user name.
     pub fn principal(&self, person: &Person, typed: &str) -> Option<Principal> {
         let id = self.id(&person.entry, typed)?;
-        let attributes = bounded(self.attributes_in(person), &id);
+        let attributes = normalize(self.attributes_in(person));
         Some(Principal { id, attributes })
     }
 
     /// What tells the person of an entry from others who had the same name.
-    fn identity(&self, entry: &Entry) -> Identity {
+    pub fn identity(&self, entry: &Entry) -> Identity {
         if self.ids.is_empty() {
             return Identity::Name;
         }

@@ -1,29 +1,22 @@
 //! `POST /v1/tickets`: starts a session with credentials.
 
+use axum::body::Body;
 use axum::response::Response;
 use castor_proto::ticket::TicketId;
 use http::{HeaderValue, StatusCode, header};
 
-use super::wants_page;
-use crate::rest::rest_answer;
-use crate::rest::rest_form;
-use crate::rest::rest_person;
-use crate::rest::rest_refused;
-use crate::rest::rest_ticket_error;
-use castor_cluster::tickets::SessionStart;
+use super::{RestError, TEXT, log_in, read_form, respond, wants_page};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
-use castor_web::form::Form;
 use castor_web::paths::REST_TICKETS;
 
 /// Answers `POST /v1/tickets`.
 pub(crate) async fn post(mut request: HttpRequest) -> Response {
     let body = request.take_body();
     let context = request.context();
-    let form = match rest_form(&context, body).await {
-        Ok(form) => form,
-        Err(refused) => return refused,
-    };
-    rest_sign_in(&context, &form).await
+    match create_session(&context, body).await {
+        Ok(id) => respond_created(&context, &id),
+        Err(error) => error.into_response(&context),
+    }
 }
 
 /// Escapes a URL for use between quotes. Slashes stay, because clients find the URL with a regular expression.
@@ -34,33 +27,18 @@ fn escaped(url: &str) -> String {
         .replace('>', "&gt;")
 }
 
-async fn rest_sign_in(context: &RequestContext<'_>, form: &Form) -> Response {
+async fn create_session(context: &RequestContext<'_>, body: Body) -> Result<TicketId, RestError> {
+    let form = read_form(context, body).await?;
     if form.has("token") {
-        let says = "'token' is not supported: tickets are not handed out as JWT".to_owned();
-        return rest_refused(context, (StatusCode::BAD_REQUEST, says));
+        return Err(RestError::Jwt);
     }
-    let mut person = match rest_person(context, form).await {
-        Ok(person) => person,
-        Err(refused) => return refused,
-    };
-    context.let_off(&mut person.principal);
-    // `rememberMe` is ignored, as in Apereo CAS, because a program can log in again.
-    let start = SessionStart {
-        principal: person.principal,
-        handler: person.handler,
-        remember_me: false,
-        max_life: None,
-        max_idle: None,
-        client_address: context.client.client.address_text(),
-        earlier: None,
-    };
-    match context.begin(start, None, None).await {
-        Ok(begun) => rest_created(context, &begun.session.id),
-        Err(error) => rest_ticket_error(context, error),
-    }
+    Ok(log_in(context, &form)
+        .await?
+        .create_session(context)
+        .await?)
 }
 
-fn rest_created(context: &RequestContext<'_>, id: &TicketId) -> Response {
+fn respond_created(context: &RequestContext<'_>, id: &TicketId) -> Response {
     let place = format!("{}{REST_TICKETS}/{}", context.sso.prefix(), id.as_str());
     let location = own_url(context, &place);
     let mut response = if wants_page(context.headers) {
@@ -71,15 +49,14 @@ fn rest_created(context: &RequestContext<'_>, id: &TicketId) -> Response {
              <input type=\"submit\" value=\"Submit\"></form></body></html>",
             escaped(&location)
         );
-        rest_answer(
+        respond(
             context,
             StatusCode::CREATED,
             "text/html;charset=UTF-8",
             page,
         )
     } else {
-        let kind = "text/plain;charset=UTF-8";
-        rest_answer(context, StatusCode::CREATED, kind, id.as_str().to_owned())
+        respond(context, StatusCode::CREATED, TEXT, id.as_str().to_owned())
     };
     if let Ok(mut location) = HeaderValue::try_from(location) {
         location.set_sensitive(true);

@@ -1,45 +1,42 @@
 //! `POST /v1/users`: checks credentials and returns the user, without a session.
 
+use axum::body::Body;
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 
-use crate::rest::rest_answer;
-use crate::rest::rest_form;
-use crate::rest::rest_person;
+use super::{JSON, RestError, log_in, read_form, respond};
 use crate::validation::iso_8601;
-use castor_sso::sign_in::request::HttpRequest;
+use castor_sso::gate::ProgramLoginError;
+use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 
 /// Answers `POST /v1/users`.
 pub(crate) async fn post(mut request: HttpRequest) -> Response {
     let body = request.take_body();
     let context = request.context();
-    let form = match rest_form(&context, body).await {
-        Ok(form) => form,
-        Err(refused) => return refused,
-    };
-    let person = match rest_person(&context, &form).await {
-        Ok(person) => person,
-        Err(refused) => return refused,
-    };
-    let attributes: Map<String, Value> = person
-        .principal
+    describe_user(&context, body)
+        .await
+        .unwrap_or_else(|error| error.into_response(&context))
+}
+
+async fn describe_user(context: &RequestContext<'_>, body: Body) -> Result<Response, RestError> {
+    let login = log_in(context, &read_form(context, body).await?).await?;
+    // The response must not show that the password was right.
+    let user = login
+        .reveal(context)
+        .map_err(|_| RestError::Login(ProgramLoginError::Rejected))?;
+    let attributes: Map<String, Value> = user
         .attributes
         .into_iter()
         .map(|(name, values)| (name, values.into()))
         .collect();
-    let says = json!({
+    let body = json!({
         "authentication": {
-            "authenticationDate": iso_8601(context.sso.tickets.date_now()),
-            "principal": { "id": person.principal.id, "attributes": attributes },
-            "attributes": { "authenticationMethod": [person.handler] },
+            "authenticationDate": iso_8601(context.sso.replica.date_now()),
+            "principal": { "id": user.name, "attributes": attributes },
+            "attributes": { "authenticationMethod": [user.handler] },
         },
         "service": null,
     });
-    rest_answer(
-        &context,
-        StatusCode::OK,
-        "application/json",
-        says.to_string(),
-    )
+    Ok(respond(context, StatusCode::OK, JSON, body.to_string()))
 }

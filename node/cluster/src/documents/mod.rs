@@ -50,6 +50,9 @@ pub const SERVICE: &str = "service";
 /// The kind of settings; the key is that of the configuration.
 pub const SETTING: &str = "setting";
 
+/// The kind of the one document that says when services were disabled or deleted.
+pub const GENERATIONS: &str = "generations";
+
 /// How long a change waits for the other nodes. A node that is slower gets it later.
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -62,7 +65,7 @@ fn patience(changes: usize) -> Duration {
 /// What was fetched can be fetched again.
 fn versions_kept(kind: &str) -> usize {
     match kind {
-        DATA_KEY => 1,
+        DATA_KEY | GENERATIONS => 1,
         // What somebody removed must not come back.
         SECOND_FACTOR | NAME_IDS | CONSENT => 1,
         SAML_METADATA => 2,

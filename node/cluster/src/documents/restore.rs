@@ -14,8 +14,8 @@ use zeroize::Zeroizing;
 use super::saml_key::{KeyState, StoredKey};
 use super::secrets::{DATA_KEY, Vault};
 use super::{
-    CONSENT, Change, ChangeRefusal, Documents, SAML_KEY, SAML_METADATA, SECOND_FACTOR, SERVICE,
-    SETTING, Saved, Seen, is_secret,
+    CONSENT, Change, ChangeRefusal, Documents, GENERATIONS, SAML_KEY, SAML_METADATA, SECOND_FACTOR,
+    SERVICE, SETTING, Saved, Seen, is_secret,
 };
 use castor_api::backup::{Foreseen, Preview};
 use castor_config::cluster_settings::is_of_one_cluster;
@@ -192,7 +192,7 @@ impl Documents {
         restore.versions = fit;
         let mut other = latest_of(&other);
         // What was fetched is fetched again, and a data key has nothing of its own.
-        let counts = |id: &Id| ![DATA_KEY, SAML_METADATA].contains(&id.kind.as_str());
+        let counts = |id: &Id| ![DATA_KEY, GENERATIONS, SAML_METADATA].contains(&id.kind.as_str());
         other.retain(|id, version| version.content().is_some() && counts(id));
         other.into_values().collect()
     }
@@ -250,7 +250,8 @@ impl Documents {
     fn plan(&self, restore: &mut Restore) -> Plan {
         let stored = self.0.versions.read();
         // *Security*: a stolen phone that was removed since must not count again.
-        let is_kept = |id: &Id| is_personal(id) && stored.latest(id).is_some();
+        let is_kept =
+            |id: &Id| (is_personal(id) || id.kind == GENERATIONS) && stored.latest(id).is_some();
         restore.versions.retain(|version| !is_kept(version.id()));
         let is_there = |id: &Id| stored.latest(id).is_some_and(|v| v.content().is_some());
         let mut wanted = latest_of(&restore.versions);
@@ -258,7 +259,10 @@ impl Documents {
         if restore.exact {
             let present = stored.iter().map(Version::id);
             let is_open = |id: &Id| match restore.secrets {
-                true => ![DATA_KEY, SAML_KEY].contains(&id.kind.as_str()) && !is_personal(id),
+                true => {
+                    ![DATA_KEY, GENERATIONS, SAML_KEY].contains(&id.kind.as_str())
+                        && !is_personal(id)
+                }
                 false => fits_everywhere(id),
             };
             let lacks = |id: &&Id| is_open(id) && !wanted.contains_key(id) && is_there(id);

@@ -3,15 +3,12 @@
 //! The ticket is consumed first and checked afterwards (rule 11), so it is used up even if the check fails. If a
 //! trusted proxy sends the request again, it has the same claim id and gets the same answer.
 
-use std::borrow::Cow;
-
 use castor_proto::ids::{ClaimId, WallMs};
 use castor_proto::seal::Purpose;
-use castor_proto::ticket::{Payload, Principal, Tgt, TicketId, TicketKey, TicketKind};
+use castor_proto::ticket::{Payload, TicketId, TicketKey, TicketKind};
 use castor_replication::engine::ClaimOutcome;
 
-use super::Tickets;
-use castor_config::Factors;
+use super::{Replica, Session, Tickets};
 
 /// The parts of an HTTP request that can change the answer to its ticket.
 #[derive(Debug, Clone, Copy)]
@@ -37,25 +34,12 @@ pub struct ClaimRequest<'a> {
 pub struct Granted {
     /// The content of the ticket itself.
     pub payload: Payload,
-    /// The content of its session.
-    pub session: Tgt,
-    /// Whether the session's factors were too old to count when the ticket was issued.
-    pub has_old_factors: bool,
+    /// The session whose login it stands for.
+    pub session: Session,
     /// The session first, then each proxy-granting ticket in the chain.
     pub ancestors: Vec<TicketKey>,
     /// When the ticket was issued.
     pub created: WallMs,
-}
-
-impl Granted {
-    /// The person without factors that are too old, as applications are told of them.
-    pub fn principal(&self) -> Cow<'_, Principal> {
-        let mut person = Cow::Borrowed(&self.session.principal);
-        if self.has_old_factors {
-            Factors::forget(&mut person.to_mut().attributes);
-        }
-        person
-    }
 }
 
 /// What is known of a ticket that was presented.
@@ -84,10 +68,10 @@ impl Recalled {
     }
 }
 
-impl From<Granted> for Recalled {
-    fn from(granted: Granted) -> Self {
-        let person = Some(granted.session.principal.id);
-        Self::new(person, granted.payload, granted.created)
+impl From<&Granted> for Recalled {
+    fn from(granted: &Granted) -> Self {
+        let user = Some(granted.session.tgt.principal.id.clone());
+        Self::new(user, granted.payload.clone(), granted.created)
     }
 }
 
@@ -129,6 +113,19 @@ pub enum Consumed {
     Undecided,
 }
 
+impl Replica {
+    /// The claim id (rule 4). Its key is the one under which the ticket's id was made. So the claim id stays the same
+    /// if the cluster changes its keys before the request is sent again.
+    pub(super) fn claim_id(&self, request: &ClaimRequest<'_>) -> ClaimId {
+        let ring = self.keyring();
+        let made_with = ring
+            .iter()
+            .find(|key| request.ticket.is_genuine(key.subkey(Purpose::TicketCheck)))
+            .unwrap_or_else(|| ring.current());
+        claim_id(made_with.subkey(Purpose::Claim), request)
+    }
+}
+
 impl Tickets {
     /// Consumes a ticket.
     pub async fn consume(&self, request: &ClaimRequest<'_>) -> Consumed {
@@ -152,14 +149,22 @@ impl Tickets {
         if !(session.is_understood && self.handle.store().understands(&body.fields)) {
             return Consumed::Undecided;
         }
-        let has_old_factors = self.has_old_factors(session.body.created, body.created);
-        let Payload::Tgt(tgt) = session.body.payload else {
+        let Some(session) = Session::of_body(session.body, session.last_used) else {
             return Consumed::Refused(Refusal::Unknown);
         };
+        // The proxy-granting ticket may be from a session that this one has replaced.
+        let proxy = body
+            .ancestors
+            .iter()
+            .skip(1)
+            .next_back()
+            .and_then(|key| self.handle.store().find(key));
+        let session = proxy
+            .and_then(|proxy| self.replaced_session(proxy.body.root()))
+            .unwrap_or(session);
         Consumed::Granted(Box::new(Granted {
             payload: body.payload.clone(),
-            session: tgt,
-            has_old_factors,
+            session,
             ancestors: body.ancestors.clone(),
             created: body.created,
         }))
@@ -186,17 +191,6 @@ impl Tickets {
             _ => None,
         });
         Some(Recalled::new(person, body.payload.clone(), body.created))
-    }
-
-    /// The claim id (rule 4). Its key is the one under which the ticket's id was made. So the claim id stays the same
-    /// if the cluster changes its keys before the request is sent again.
-    pub(super) fn claim_id(&self, request: &ClaimRequest<'_>) -> ClaimId {
-        let ring = self.keyring();
-        let made_with = ring
-            .iter()
-            .find(|key| request.ticket.is_genuine(key.subkey(Purpose::TicketCheck)))
-            .unwrap_or_else(|| ring.current());
-        claim_id(made_with.subkey(Purpose::Claim), request)
     }
 }
 

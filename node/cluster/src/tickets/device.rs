@@ -27,7 +27,7 @@ use castor_proto::ticket::{
 use castor_replication::driver::LookUp;
 use castor_replication::engine::NewReusable;
 
-use super::{TicketError, Tickets};
+use super::{Replica, TicketError};
 
 /// Tells answers from other entries that belong to a ticket.
 const LABEL: &[u8] = b"device\0";
@@ -55,7 +55,7 @@ pub enum DeviceAnswer {
     No,
 }
 
-impl Tickets {
+impl Replica {
     /// Keeps a request under the code that the person will type. `application` tells operators who has it. Returns the right to
     /// answer it; `None` if another device shows the same code now.
     ///
@@ -122,7 +122,8 @@ impl Tickets {
     /// [`TicketError::NotNow`]: nobody has decided, so the person can try again.
     pub async fn answer_device_request(
         &self,
-        (right, who): (&TicketId, &str),
+        right: &TicketId,
+        who: &str,
         application: &str,
         said: DeviceAnswer,
         life: Duration,

@@ -15,11 +15,10 @@ use castor_proto::seal::Purpose;
 use castor_proto::ticket::{
     Payload, Pgt, Principal, Tgt, TicketId, TicketKey, TicketKind, random_part,
 };
-use castor_replication::driver::LookUp;
 use castor_replication::engine::{NewReusable, Refreshed, Upgrade};
 
 use super::session::begun;
-use super::{Retry, Session, TicketError, Tickets};
+use super::{Found, Replica, Retry, Session, TicketError, Tickets};
 
 /// What nodes read that know sessions without a browser.
 pub const OFFLINE_ACCESS: &str = "offline-access";
@@ -65,17 +64,6 @@ impl Offline {
     }
 }
 
-/// Whose grant it is.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Holder {
-    /// This session lives, and so does the grant.
-    Live(Box<Session>),
-    /// One of them has ended.
-    Gone,
-    /// Nodes that may know them do not answer.
-    Undecided,
-}
-
 /// What an application gets for its refresh token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NextToken {
@@ -87,16 +75,7 @@ pub enum NextToken {
     Copied,
 }
 
-impl Tickets {
-    /// The id of the grant that belongs to the ticket of a code, or of its session for `offline_access`, and the key behind them;
-    /// `None` if this cluster has not made the code.
-    fn derived_from(&self, code: &TicketId, kind: TicketKind) -> Option<(TicketId, u32)> {
-        match kind {
-            TicketKind::Tgt => self.beside(b"offline\0", kind, code),
-            _ => self.beside(b"grant\0", kind, code),
-        }
-    }
-
+impl Replica {
     /// The id of an entry that belongs to a ticket, and the key with which both were made; `None` if this cluster has not made the
     /// ticket. `label` tells such entries apart.
     pub(super) fn beside(
@@ -115,6 +94,17 @@ impl Tickets {
         let check = made_with.subkey(Purpose::TicketCheck);
         let id = TicketId::derived(kind, code, &random, check)?;
         Some((id, made_with.id().0))
+    }
+}
+
+impl Tickets {
+    /// The id of the grant that belongs to the ticket of a code, or of its session for `offline_access`, and the key behind them;
+    /// `None` if this cluster has not made the code.
+    fn derived_from(&self, code: &TicketId, kind: TicketKind) -> Option<(TicketId, u32)> {
+        match kind {
+            TicketKind::Tgt => self.beside(b"offline\0", kind, code),
+            _ => self.beside(b"grant\0", kind, code),
+        }
     }
 
     /// The grant of the ticket of a code that was used within this session.
@@ -140,6 +130,7 @@ impl Tickets {
         &self,
         code: &TicketId,
         session: &Session,
+        principal: Principal,
         application: &str,
         life_ms: u64,
     ) -> Result<Session, TicketError> {
@@ -155,6 +146,7 @@ impl Tickets {
             idle_ms: 0,
             ancestors: Vec::new(),
             payload: Payload::Tgt(Tgt {
+                principal,
                 remember_me: false,
                 ..session.tgt.clone()
             }),
@@ -216,50 +208,38 @@ impl Tickets {
         Ok(())
     }
 
-    /// Finds the session of a grant, if both live.
-    pub async fn holder(&self, grant: Grant, retry: Retry) -> Holder {
-        if self.has_ended(grant.key) {
-            return Holder::Gone;
-        }
-        self.holder_of(grant.session, retry).await
-    }
-
-    async fn holder_of(&self, session: TicketKey, retry: Retry) -> Holder {
-        match retry.settle(self.handle.look_up_key(session).await) {
-            LookUp::Live(ticket) => match Session::of_body(ticket.body, ticket.last_used) {
-                Some(session) => Holder::Live(Box::new(session)),
-                None => Holder::Gone,
-            },
-            LookUp::Unknown
-            | LookUp::Unplaced
-            | LookUp::Destroyed
-            | LookUp::Expired
-            | LookUp::Idle => Holder::Gone,
-            LookUp::Unreachable => Holder::Undecided,
-        }
-    }
-
-    /// When a grant with refresh tokens ends; `None` if it has ended.
+    /// When a grant with refresh tokens ends; `None` if it has ended. The caller checks its session.
     ///
     /// # Errors
     /// [`TicketError::NotNow`]: another node may be able to answer.
-    pub async fn grant_ends(
+    pub async fn find_grant(
         &self,
         grant: Grant,
         retry: Retry,
     ) -> Result<Option<WallMs>, TicketError> {
-        match retry.settle(self.handle.look_up_key(grant.key).await) {
-            LookUp::Live(ticket) => Ok(Some(ticket.body.hard_expiry)),
-            LookUp::Unreachable => Err(TicketError::NotNow),
-            LookUp::Unknown
-            | LookUp::Unplaced
-            | LookUp::Destroyed
-            | LookUp::Expired
-            | LookUp::Idle => Ok(None),
-        }
+        let found = self.find_descendant(grant.key, retry).await?;
+        Ok(found.map(|ticket| ticket.body.hard_expiry))
     }
 
-    /// Tells which refresh token follows the one with this number. [`Self::grant_ends`] has found the grant.
+    /// When a grant was last refreshed, as far as this node knows; `None` if it has no refresh tokens.
+    pub fn last_refresh(&self, grant: Grant) -> Option<WallMs> {
+        Some(self.handle.store().find(&grant.key)?.last_used)
+    }
+
+    /// Records a refresh, so that neither the grant nor the session that keeps it alive becomes idle.
+    ///
+    /// # Errors
+    /// [`TicketError::NotNow`]: they may become idle.
+    pub async fn record_refresh(
+        &self,
+        grant: Grant,
+        session: TicketKey,
+    ) -> Result<(), TicketError> {
+        self.handle.touch(grant.key).await?;
+        Ok(self.handle.touch(session).await?)
+    }
+
+    /// Tells which refresh token follows the one with this number. [`Self::find_grant`] has found the grant.
     ///
     /// # Errors
     /// [`TicketError::NotNow`]: another node may be able to answer.
@@ -283,8 +263,8 @@ impl Tickets {
     /// [`TicketError::NotNow`]: the grant has not ended.
     pub async fn end_grant(&self, grant: Grant) -> Result<(), TicketError> {
         self.end_by_key(grant.key, TicketKind::Pgt).await?;
-        match self.holder_of(grant.session, Retry::Unknown).await {
-            Holder::Live(session) if session.offline.is_some() => {
+        match self.session_by_key(grant.session).await {
+            Found::Live(session) if session.offline.is_some() => {
                 self.end_offline(grant.session).await
             }
             _ => Ok(()),

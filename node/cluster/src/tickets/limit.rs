@@ -185,7 +185,9 @@ impl Tickets {
             let ticket = store.find(&key);
             let live = ticket.filter(|ticket| ticket.liveness(now) == Liveness::Live);
             let session = live.and_then(|t| Session::of_body(t.body, t.last_used));
-            if let Some(session) = session.filter(|session| session.offline.is_none()) {
+            if let Some(session) = session
+                .filter(|session| session.offline.is_none() && !self.is_browser_idle(session))
+            {
                 visit(session)?;
             }
         }

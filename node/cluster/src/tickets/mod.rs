@@ -12,12 +12,12 @@
 //! | [`Tickets::proxy_session`] | the same as [`Tickets::session`] |
 //! | [`Tickets::proxy_ticket`] | a majority of the ticket's view |
 //! | [`Tickets::end_session`], [`Tickets::end_one_too_many`] | every peer's acknowledgement, 1 s |
-//! | [`Tickets::keep`], [`Tickets::use_state`] | a majority of the ticket's view, 2 s |
-//! | [`Tickets::use_once`], [`Tickets::use_value_once`] | a majority of the voters, 2 s |
+//! | [`Replica::keep`], [`Replica::use_state`] | a majority of the ticket's view, 2 s |
+//! | [`Replica::use_once`], [`Replica::use_value_once`] | a majority of the voters, 2 s |
 //! | [`Tickets::begin_grant`], [`Tickets::go_offline`], [`Tickets::end_grant`] | every peer's acknowledgement, 1 s |
-//! | [`Tickets::store_device_request`], [`Tickets::answer_device_request`] | a majority of the ticket's view, 2 s, and every peer's acknowledgement, 1 s |
-//! | [`Tickets::find_device_request`], [`Tickets::find_device_answer`] | the same as [`Tickets::session`] |
-//! | [`Tickets::holder`] | the same as [`Tickets::session`] |
+//! | [`Replica::store_device_request`], [`Replica::answer_device_request`] | a majority of the ticket's view, 2 s, and every peer's acknowledgement, 1 s |
+//! | [`Replica::find_device_request`], [`Replica::find_device_answer`] | the same as [`Tickets::session`] |
+//! | [`Tickets::session_by_key`], [`Tickets::find_grant`] | the same as [`Tickets::session`] |
 //! | [`Tickets::refresh`] | nothing; when a token is shown too late, every peer's acknowledgement |
 //! | [`Tickets::too_many`], [`Tickets::has_room_for`] | nothing |
 
@@ -33,6 +33,7 @@ mod proxy;
 mod session;
 mod transient;
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,20 +48,34 @@ use castor_config::Live;
 pub use castor_replication::engine::Deciders;
 pub use consume::{ClaimRequest, Consumed, Granted, Recalled, Refusal};
 pub use device::{DeviceAnswer, StoredDeviceRequest};
-pub use grant::{Grant, Holder, NextToken, OFFLINE_ACCESS, Offline};
+pub use grant::{Grant, NextToken, OFFLINE_ACCESS, Offline};
 pub use limit::{LimitMetrics, Look};
 pub use logout::{Untold, Visited, began_in, keep_begin};
 pub use once::{UsedOnce, VALUE_LIFE_MAX_MS};
 pub use policy::{PerUser, Policy};
-pub use proxy::{FoundProxy, ProxyGranting, ProxySession};
+pub use proxy::{ProxyGranting, ProxySession};
 pub use session::{Earlier, Ended, Found, Session, SessionStart};
 
-/// Tickets, for request handlers; cheap to clone.
+/// Sessions, and the tickets within them. Only the gate has this; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Tickets {
+    replica: Replica,
+    limit: LimitMetrics,
+}
+
+/// The part of [`Tickets`] that can neither read nor open a session: time, keys, transient state, one-time values.
+#[derive(Clone, Debug)]
+pub struct Replica {
     handle: Handle,
     config: Live,
-    limit: LimitMetrics,
+}
+
+impl Deref for Tickets {
+    type Target = Replica;
+
+    fn deref(&self) -> &Replica {
+        &self.replica
+    }
 }
 
 /// What happens to a request if this node says that it cannot answer.
@@ -125,8 +140,7 @@ impl Tickets {
     pub fn new(handle: Handle, config: Live) -> Self {
         let limit = LimitMetrics::default();
         Self {
-            handle,
-            config,
+            replica: Replica { handle, config },
             limit,
         }
     }
@@ -137,7 +151,9 @@ impl Tickets {
         self.limit = limit;
         self
     }
+}
 
+impl Replica {
     /// The present lifetimes of new tickets.
     pub fn policy(&self) -> Policy {
         Policy::from(&self.config.load().tickets)

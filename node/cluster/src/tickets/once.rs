@@ -5,7 +5,7 @@
 use castor_proto::ids::{ClaimId, NodeName, WallMs};
 use castor_replication::engine::{ClaimOutcome, Code, Deciders, Once, Quorum, Value};
 
-use super::Tickets;
+use super::Replica;
 
 /// The longest life of a value that is used once, in milliseconds.
 pub const VALUE_LIFE_MAX_MS: u64 = Value::LIFE_MAX_MS;
@@ -22,7 +22,7 @@ pub enum UsedOnce {
     Undecided,
 }
 
-impl Tickets {
+impl Replica {
     /// The nodes that decide it by majority.
     pub fn voters(&self) -> Vec<NodeName> {
         self.config.load().voters()
@@ -43,7 +43,7 @@ impl Tickets {
     }
 
     /// Uses the code of a credential for a step, after it was found to be right. `what` identifies the credential in the
-    /// cluster. `step` counts 30 seconds from the Unix epoch: the present one by [`Tickets::date_now`], the one before or the
+    /// cluster. `step` counts 30 seconds from the Unix epoch: the present one by [`Replica::date_now`], the one before or the
     /// one after. `attempt` identifies the sign-in, also when its request is sent again.
     ///
     /// # Security
@@ -66,7 +66,7 @@ impl Tickets {
     /// request is sent again.
     ///
     /// # Security
-    /// As for [`Tickets::use_once`].
+    /// As for [`Replica::use_once`].
     pub async fn use_value_once(
         &self,
         what: &[u8],

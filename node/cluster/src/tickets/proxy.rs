@@ -9,10 +9,9 @@ use castor_proto::fields::Fields;
 use castor_proto::ids::WallMs;
 use castor_proto::seal::Purpose;
 use castor_proto::ticket::{
-    Payload, Pgt, Pt, TicketBody, TicketId, TicketKey, TicketKind, random_part,
+    Payload, Pgt, Principal, Pt, TicketId, TicketKey, TicketKind, random_part,
 };
-use castor_replication::driver::LookUp;
-use castor_replication::engine::{NewReusable, NewSingleUse, Ticket};
+use castor_replication::engine::{NewReusable, NewSingleUse};
 
 use super::consume::{ClaimRequest, Granted};
 use super::{Retry, TicketError, Tickets, Visited};
@@ -32,15 +31,12 @@ pub struct ProxyGranting {
 /// A valid proxy-granting ticket.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ProxySession {
-    /// Its content. The person has every factor of the session, also an old one: a program asks for the tickets, and nobody is
-    /// there who could show another.
+    /// Its content.
     pub pgt: Pgt,
-    /// The handler that authenticated the person.
-    pub handler: String,
-    /// When the credentials of its session were accepted.
-    pub authenticated_at: WallMs,
-    /// The last use of its session, as far as this node knows.
-    pub last_used: WallMs,
+    /// The session in which it was issued.
+    pub session: TicketKey,
+    /// When that was.
+    pub created: WallMs,
     key: TicketKey,
     ancestors: Vec<TicketKey>,
 }
@@ -49,33 +45,6 @@ impl std::fmt::Debug for ProxySession {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "ProxySession({:?})", self.key)
     }
-}
-
-impl ProxySession {
-    fn of(body: &TicketBody, root: &Ticket) -> Option<Self> {
-        let (Payload::Pgt(pgt), Payload::Tgt(tgt)) = (&body.payload, &root.body.payload) else {
-            return None;
-        };
-        Some(Self {
-            pgt: pgt.clone(),
-            handler: tgt.handler.clone(),
-            authenticated_at: tgt.authenticated_at,
-            last_used: root.last_used,
-            key: body.key(),
-            ancestors: body.ancestors.clone(),
-        })
-    }
-}
-
-/// The result of looking up a proxy-granting ticket.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FoundProxy {
-    /// The ticket is valid.
-    Live(Box<ProxySession>),
-    /// The ticket has ended or never existed.
-    Gone,
-    /// Nodes that may know it do not answer.
-    Undecided,
 }
 
 impl Tickets {
@@ -88,6 +57,7 @@ impl Tickets {
         &self,
         claim: &ClaimRequest<'_>,
         granted: &Granted,
+        principal: Principal,
         callback: &str,
         life_seconds: Option<u32>,
     ) -> Result<ProxyGranting, TicketError> {
@@ -97,7 +67,7 @@ impl Tickets {
             _ => (Vec::new(), granted.ancestors.clone()),
         };
         let pgt = Pgt {
-            principal: granted.session.principal.clone(),
+            principal,
             callback: callback.to_owned(),
             proxies,
         };
@@ -124,34 +94,41 @@ impl Tickets {
         Ok(())
     }
 
-    /// Looks up a proxy-granting ticket.
-    pub async fn proxy_session(&self, id: &TicketId, retry: Retry) -> FoundProxy {
-        match retry.settle(self.handle.look_up(id).await) {
-            // If this node did not have the session, the look-up has fetched it.
-            LookUp::Live(ticket) => match self.handle.store().find(&ticket.body.root()) {
-                Some(root) => match ProxySession::of(&ticket.body, &root) {
-                    Some(found) => FoundProxy::Live(Box::new(found)),
-                    None => FoundProxy::Gone,
-                },
-                None => FoundProxy::Undecided,
-            },
-            LookUp::Unknown
-            | LookUp::Unplaced
-            | LookUp::Destroyed
-            | LookUp::Expired
-            | LookUp::Idle => FoundProxy::Gone,
-            LookUp::Unreachable => FoundProxy::Undecided,
+    /// Looks up a proxy-granting ticket; `None` if it has ended. The caller checks its session.
+    ///
+    /// # Errors
+    /// [`TicketError::NotNow`]: nodes that may know it do not answer.
+    pub async fn proxy_session(
+        &self,
+        id: &TicketId,
+        retry: Retry,
+    ) -> Result<Option<ProxySession>, TicketError> {
+        if !self.handle.is_genuine(id) {
+            return Ok(None);
         }
+        let found = self.find_descendant(id.key(), retry).await?;
+        Ok(found.and_then(|ticket| {
+            let (key, session) = (ticket.body.key(), ticket.body.root());
+            let Payload::Pgt(pgt) = ticket.body.payload else {
+                return None;
+            };
+            Some(ProxySession {
+                pgt,
+                session,
+                created: ticket.body.created,
+                key,
+                ancestors: ticket.body.ancestors,
+            })
+        }))
     }
 
-    /// The applications visited in the session of a proxy-granting ticket, as far as this node knows.
-    pub fn visited(&self, from: &ProxySession) -> Visited {
-        let root = from.ancestors.first();
-        let entry = root.and_then(|root| self.handle.store().entry(root));
+    /// The services visited in a session, as far as this node knows.
+    pub fn visited(&self, session: TicketKey) -> Visited {
+        let entry = self.handle.store().entry(&session);
         entry.map(|entry| entry.services).unwrap_or_default()
     }
 
-    /// Issues a proxy ticket, which counts as a use of the session. Returns when a majority of the view has the ticket
+    /// Issues a proxy ticket, which counts as a use of `session`. Returns when a majority of the view has the ticket
     /// and the session has the application.
     ///
     /// `life_seconds` is the lifetime in the service definition, if it sets one.
@@ -161,14 +138,18 @@ impl Tickets {
     pub async fn proxy_ticket(
         &self,
         from: &ProxySession,
+        session: TicketKey,
         service: &str,
         registered_service: i64,
         life_seconds: Option<u32>,
     ) -> Result<TicketId, TicketError> {
         let mut proxies = vec![from.pgt.callback.clone()];
         proxies.extend(from.pgt.proxies.iter().cloned());
-        let mut ancestors = from.ancestors.clone();
-        ancestors.push(from.key);
+        let between = from.ancestors.iter().skip(1).copied();
+        let ancestors = std::iter::once(session)
+            .chain(between)
+            .chain([from.key])
+            .collect();
         let new = NewSingleUse {
             ancestors,
             life_ms: self.policy().of_proxy_ticket(life_seconds),

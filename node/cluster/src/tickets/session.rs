@@ -7,10 +7,9 @@ use castor_proto::fields::Fields;
 use castor_proto::ids::WallMs;
 use castor_proto::ticket::{Payload, Principal, St, Tgt, TicketBody, TicketId, TicketKey};
 use castor_replication::driver::{LookUp, RequestError};
-use castor_replication::engine::{Created, Destroyed, NewReusable};
+use castor_replication::engine::{Created, Destroyed, Liveness, NewReusable, Ticket};
 
 use super::{Offline, Retry, TicketError, Tickets, Visited};
-use castor_config::Factors;
 
 /// A valid session.
 #[derive(Clone, PartialEq, Eq)]
@@ -25,6 +24,8 @@ pub struct Session {
     pub hard_expiry: WallMs,
     /// Its last use, as far as this node knows.
     pub last_used: WallMs,
+    /// After this time without a use it ends; 0 for never.
+    pub idle_ms: u64,
     /// Set if no browser has it, but an application with `offline_access`.
     pub offline: Option<Offline>,
 }
@@ -37,9 +38,11 @@ impl std::fmt::Debug for Session {
 
 /// The result of looking up a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum Found<S = Box<Session>> {
     /// The session is valid.
-    Live(Box<Session>),
+    Live(S),
+    /// Its browser has been idle for too long, but token refreshes keep it. Its cookie stays, for a logout or a new login.
+    Idle(S),
     /// The session is known to have ended. Only then may its cookie be removed.
     Gone,
     /// No node that answers has it in use, but a missing member may. Keep the cookie.
@@ -48,7 +51,18 @@ pub enum Found {
     Undecided,
 }
 
-impl Found {
+impl<S> Found<S> {
+    /// Converts the session.
+    pub fn map<T>(self, convert: impl FnOnce(S) -> T) -> Found<T> {
+        match self {
+            Self::Live(session) => Found::Live(convert(session)),
+            Self::Idle(session) => Found::Idle(convert(session)),
+            Self::Gone => Found::Gone,
+            Self::Unplaced => Found::Unplaced,
+            Self::Undecided => Found::Undecided,
+        }
+    }
+
     /// Leaves a session that this node cannot place to another node, if there is a retry.
     #[must_use]
     pub fn settle(self, retry: Retry) -> Self {
@@ -110,6 +124,7 @@ impl Session {
             created: body.created,
             hard_expiry: body.hard_expiry,
             last_used,
+            idle_ms: body.idle_ms,
             offline: Offline::of(&body.fields),
         })
     }
@@ -133,6 +148,11 @@ impl Session {
         }
     }
 
+    /// Whether its idle timeout has passed since a use.
+    pub fn is_idle_since(&self, used: WallMs, now: WallMs) -> bool {
+        self.idle_ms > 0 && now.saturating_sub(used) > self.idle_ms
+    }
+
     /// Whether at least half of its lifetime is left.
     pub fn is_young(&self, now: WallMs) -> bool {
         let age = now.saturating_sub(self.created);
@@ -141,25 +161,92 @@ impl Session {
     }
 }
 
-/// What nodes read that know `factors.counts_for`.
-const KNOW_THIS: &str = "hardware-tokens";
-
 impl Tickets {
     /// Looks up the session for a ticket id from a cookie.
     pub async fn session(&self, id: &TicketId) -> Found {
-        match self.handle.look_up(id).await {
+        self.to_found(self.handle.look_up(id).await)
+    }
+
+    /// Looks up the session that a sealed token or another ticket names.
+    pub async fn session_by_key(&self, key: TicketKey) -> Found {
+        self.to_found(self.handle.look_up_key(key).await)
+    }
+
+    fn to_found(&self, found: LookUp) -> Found {
+        match found {
             LookUp::Live(ticket) => match Session::of_body(ticket.body, ticket.last_used) {
-                Some(mut session) => {
-                    if self.has_old_factors(session.created, self.now()) {
-                        Factors::forget(&mut session.tgt.principal.attributes);
-                    }
-                    Found::Live(Box::new(session))
-                }
+                Some(session) if self.is_browser_idle(&session) => Found::Idle(Box::new(session)),
+                Some(session) => Found::Live(Box::new(session)),
                 None => Found::Gone,
             },
             LookUp::Unknown | LookUp::Destroyed | LookUp::Expired | LookUp::Idle => Found::Gone,
             LookUp::Unplaced => Found::Unplaced,
             LookUp::Unreachable => Found::Undecided,
+        }
+    }
+
+    pub(super) fn is_browser_idle(&self, session: &Session) -> bool {
+        let now = self.now();
+        // Its start first: that saves most requests the list of visits.
+        session.is_idle_since(session.created, now)
+            && session.is_idle_since(self.last_ticket(session), now)
+    }
+
+    /// When a session last got a ticket. A token refresh moves [`Session::last_used`], but not this.
+    pub fn last_ticket(&self, session: &Session) -> WallMs {
+        self.handle
+            .store()
+            .last_visit(&session.key())
+            .max(session.created)
+    }
+
+    /// A session that a newer one has replaced, as long as it would have lasted.
+    pub fn replaced_session(&self, key: TicketKey) -> Option<Session> {
+        let ticket = self.handle.store().find(&key)?;
+        let is_replaced = ticket.destroyed == Some(DestroyReason::Replaced)
+            && self.now() < ticket.body.hard_expiry;
+        Session::of_body(ticket.body, ticket.last_used)
+            .filter(|_| is_replaced && ticket.is_understood)
+    }
+
+    /// The sessions under a user name that this node has, newest first. There are none if the user has more than a
+    /// thousand, so that a request does not become slow.
+    pub fn few_sessions_of(&self, user: &str) -> impl Iterator<Item = Session> {
+        let store = self.handle.store();
+        let keys = (!store.may_have_more_sessions(user, 1_000)).then(|| store.sessions_of(user));
+        let tickets = keys
+            .into_iter()
+            .flatten()
+            .rev()
+            .filter_map(|key| store.find(&key));
+        tickets.filter_map(|ticket| Session::of_body(ticket.body, ticket.last_used))
+    }
+
+    /// Looks up a grant or a proxy-granting ticket. It is still found after its session was replaced: the caller decides
+    /// whether the session has a successor.
+    pub(super) async fn find_descendant(
+        &self,
+        key: TicketKey,
+        retry: Retry,
+    ) -> Result<Option<Ticket>, TicketError> {
+        let (store, now) = (self.handle.store(), self.now());
+        let find_live = |key: &TicketKey| {
+            store
+                .find(key)
+                .filter(|ticket| ticket.liveness(now) == Liveness::Live)
+        };
+        match retry.settle(self.handle.look_up_key(key).await) {
+            LookUp::Live(ticket) => Ok(Some(*ticket)),
+            LookUp::Destroyed => Ok(find_live(&key).filter(|ticket| {
+                ticket
+                    .body
+                    .ancestors
+                    .iter()
+                    .skip(1)
+                    .all(|key| find_live(key).is_some())
+            })),
+            LookUp::Unknown | LookUp::Unplaced | LookUp::Expired | LookUp::Idle => Ok(None),
+            LookUp::Unreachable => Err(TicketError::NotNow),
         }
     }
 
@@ -170,14 +257,6 @@ impl Tickets {
         let bodies = keys.filter_map(|key| Some(store.find(&key)?.body));
         let of_browsers = bodies.filter(|body| Offline::of(&body.fields).is_none());
         of_browsers.map(|body| body.id).collect()
-    }
-
-    /// Whether a session began too long before `now` for its second factors to count. It begins when a factor is shown, also if
-    /// it goes on with an earlier one.
-    pub(super) fn has_old_factors(&self, began: WallMs, now: WallMs) -> bool {
-        let config = self.config.load();
-        // Beside nodes that do not know this rule, people would go back and forth between them and an application.
-        config.factors.are_old(now.saturating_sub(began)) && self.is_read_by_all(KNOW_THIS)
     }
 
     /// Starts a session. Returns when every peer has it, or after one second.

@@ -6,12 +6,12 @@ use castor_proto::ticket::{Payload, TicketId, TicketKind, Tst};
 use castor_replication::driver::{Notes, of_part};
 use castor_replication::engine::{ClaimOutcome, NewSingleUse};
 
-use super::{ClaimRequest, TicketError, Tickets};
+use super::{ClaimRequest, Replica, TicketError};
 
 /// The part of the notes in which nodes tell what they read.
 const PART: &str = "reads";
 
-impl Tickets {
+impl Replica {
     /// Tells the other nodes that this one reads these kinds of values, which older releases do not know.
     pub fn reads(&self, kinds: &[&str]) {
         let kinds = kinds.iter();

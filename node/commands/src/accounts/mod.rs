@@ -20,7 +20,7 @@ use super::services::{at_node, find};
 use super::source::SourceArgs;
 use super::table::harmless;
 use super::{Done, Failure, password, print, print_json, say};
-use castor_authn::attributes::{Source, bounded};
+use castor_authn::attributes::{Source, normalize};
 use castor_authn::costs::NameKey;
 use castor_authn::expiry::must_change;
 use castor_authn::file::FileAuthenticator;
@@ -253,7 +253,7 @@ async fn ask_all(
             let lacks = source
                 .lacks(&person)
                 .map(|name| format!("is not asked: the person has no attribute for {{{name}}}"));
-            let outcome = match source.add_to(&mut person).await {
+            let outcome = match source.add_to(&mut person).await.map(|added| added.count) {
                 Ok(0) if lacks.is_some() => lacks.unwrap_or_default(),
                 Ok(0) => "has no attributes of this person".to_owned(),
                 Ok(number) => format!("has {number} attributes"),
@@ -264,7 +264,7 @@ async fn ask_all(
             };
             report.sources.push((source.name(), outcome));
         }
-        person.attributes = bounded(person.attributes, &person.id);
+        person.attributes = normalize(person.attributes);
         report.person = Some((person, handler));
     }
     report

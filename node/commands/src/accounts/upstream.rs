@@ -20,9 +20,9 @@ use castor_config::Config;
 use castor_config::clock::{Rng, monotonic};
 use castor_config::percent::encode;
 use castor_config::words::hexadecimal;
-use castor_services::factors;
+use castor_services::authentication::{AuthenticationMut, FactorProof, UpstreamLogin};
 use castor_services::service_url::ServiceUrl;
-use castor_services::upstream::{self, HANDLER, Note};
+use castor_services::upstream::HANDLER;
 
 /// How long the command waits, in minutes.
 const MINUTES: u64 = 10;
@@ -144,9 +144,10 @@ fn person(trial: &UpstreamTrial, provider: &str) -> Option<Principal> {
         id: trial.user.clone()?,
         attributes: trial.attributes.clone(),
     };
-    upstream::note(&mut person, provider, &Note::default(), Vec::new());
+    let mut marks = AuthenticationMut::of(&mut person);
+    marks.set_upstream(provider, &UpstreamLogin::default(), Vec::new());
     if let Some(factor) = &trial.factor {
-        factors::note(&mut person, factor, false);
+        marks.set_factor(factor, FactorProof::Presented);
     }
     Some(person)
 }

@@ -34,6 +34,13 @@ const MAIL: [&str; 5] = [
     "urn:oid:0.9.2342.19200300.100.1.3",
     "urn:oid:1.2.840.113549.1.9.1",
 ];
+
+/// Whether a claim or attribute of this name has a mail address.
+pub fn is_mail_claim(name: &str) -> bool {
+    let last = name.rsplit('/').next().unwrap_or_default();
+    MAIL.iter().any(|mail| mail.eq_ignore_ascii_case(last))
+}
+
 /// The factors that a provider's proof can stand for.
 const FACTORS: [&str; 3] = ["mfa-gauth", "mfa-webauthn", "mfa-duo"];
 
@@ -190,8 +197,7 @@ impl Upstream {
 
     /// Whether a mail address names the person.
     pub fn names_by_mail(&self) -> bool {
-        let last = self.user.rsplit('/').next().unwrap_or_default();
-        MAIL.iter().any(|name| name.eq_ignore_ascii_case(last))
+        is_mail_claim(&self.user)
     }
 
     /// The files with secrets that the table names.

@@ -41,7 +41,11 @@ pub(super) fn provider(front: &Arc<OnceLock<String>>) -> Router {
     };
     let jwks = async || {
         let key = PrivateKey::read(KEY).unwrap().public().clone();
-        Json(jwk::set([&Jwk { kid: None, key }]))
+        Json(jwk::set([&Jwk {
+            issuer: None,
+            kid: None,
+            key,
+        }]))
     };
     let token = async |Form(form): Form<BTreeMap<String, String>>| {
         assert_eq!(form["client_secret"], "OnlyForTheDemoOnThisMachine");

@@ -60,7 +60,7 @@ pub struct IdToken<'a> {
     /// When the token ends. The session may go on.
     pub expires: Timestamp,
     /// When the person last proved who it is.
-    pub auth_time: Timestamp,
+    pub auth_time: Option<Timestamp>,
     /// From the request. `None` in tokens that follow a refresh token.
     pub nonce: Option<&'a str>,
     /// How strongly the person has signed in.
@@ -98,7 +98,9 @@ impl IdToken<'_> {
         }
         add("exp", self.expires.as_second().into());
         add("iat", self.issued.as_second().into());
-        add("auth_time", self.auth_time.as_second().into());
+        if let Some(time) = self.auth_time {
+            add("auth_time", time.as_second().into());
+        }
         add("jti", self.jti.into());
         add("sid", self.session.into());
         if !self.amr.is_empty() {
@@ -181,7 +183,7 @@ pub struct Userinfo<'a> {
     /// Its address.
     pub service: &'a str,
     /// When the person last proved who it is.
-    pub auth_time: Timestamp,
+    pub auth_time: Option<Timestamp>,
     /// What the application learns about the person.
     pub person: &'a Claims,
 }
@@ -201,7 +203,9 @@ impl Userinfo<'_> {
         add("id", self.subject.into());
         add("client_id", self.client_id.into());
         add("service", self.service.into());
-        add("auth_time", self.auth_time.as_second().into());
+        if let Some(time) = self.auth_time {
+            add("auth_time", time.as_second().into());
+        }
         if let Some(person) = nested {
             add("attributes", person.into());
         }

@@ -83,7 +83,7 @@ fn id_token<'a>(person: &'a Claims, audiences: &'a [String]) -> IdToken<'a> {
         audiences,
         issued: time(1000),
         expires: time(4600),
-        auth_time: time(900),
+        auth_time: Some(time(900)),
         nonce: Some("n"),
         acr: None,
         amr: &["pwd", "otp"],
@@ -147,7 +147,7 @@ fn userinfo_has_the_shape_that_the_application_reads() {
         subject: "ada",
         client_id: "app",
         service: "https://app.example.org/cb",
-        auth_time: time(900),
+        auth_time: Some(time(900)),
         person: &person,
     };
     let flat = userinfo.claims(Shape::Flat);

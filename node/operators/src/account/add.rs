@@ -12,7 +12,8 @@ use zeroize::Zeroizing;
 
 use super::{SignedInRequest, passkeys};
 use castor_ops::audit::Action;
-use castor_services::factors::{Factor, is_shown};
+use castor_services::authentication::Authentication;
+use castor_services::factors::Factor;
 use castor_sso::factors::kinds::{self, Answer, Asking, Seed};
 use castor_sso::factors::record::NotAdded;
 use castor_sso::factors::{Factors, Record, Shown};
@@ -32,7 +33,7 @@ impl SignedInRequest {
         let context = self.context();
         if !record.is_guarded() && context.has_duo() {
             // *Security*: a first factor that is set up with the password alone would get round Duo.
-            if !is_shown(&self.session.tgt.principal) {
+            if !Authentication::of(&self.session.tgt.principal).has_verified_factor() {
                 let (prefix, service) = (context.sso.prefix(), form::encode(ACCOUNT.service));
                 let duo = Factor::Duo.id();
                 let login = format!("{prefix}{LOGIN}?service={service}&authn_method={duo}");
@@ -100,7 +101,7 @@ impl SignedInRequest {
         plain.extend_from_slice(&key.0);
         plain.extend_from_slice(value);
         let sso = &self.site.sso;
-        let (ring, nonce) = (sso.tickets.keyring(), sso.nonce());
+        let (ring, nonce) = (sso.replica.keyring(), sso.nonce());
         let context = factor.names().thing.as_bytes();
         let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, context, nonce, &plain);
         Some(sealed.ok()?.to_text())
@@ -108,7 +109,7 @@ impl SignedInRequest {
 
     /// The value of the field `sealed`; `None` if it is of another session.
     fn opened(&self, factor: Factor) -> Option<Seed> {
-        let ring = self.site.sso.tickets.keyring();
+        let ring = self.site.sso.replica.keyring();
         let sealed = SealedValue::from_text(self.given("sealed")).ok()?;
         let context = factor.names().thing.as_bytes();
         let plain = sealed
@@ -211,7 +212,7 @@ impl SignedInRequest {
             format!("{recorded}: {name}"),
         );
         self.tell(mail, self.given("sealed"));
-        context.bind(factors, self.person());
+        context.bind(factors, &self.session.tgt.principal);
         let said = match (has_codes, is_passkey) {
             (true, _) => format!("account_{thing}_added"),
             (false, true) => "account_passkey_added_without_codes".to_owned(),

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use axum::response::Response;
-use castor_proto::ticket::TicketId;
 use minijinja::{Value, context};
 
 use super::SignedInRequest;
-use crate::admin::{Filter, Hindrance, LIMIT_MAX, Pick, Session};
-use castor_cluster::tickets::Offline;
 use castor_ops::audit::Action;
-use castor_sso::consents::{Allowed, LASTING, noticed};
+use castor_services::oidc::OFFLINE_ACCESS;
+use castor_sso::consents::{Allowed, noticed};
+use castor_sso::gate;
 use castor_web::pages::learns;
 
 pub(super) const TAKE_BACK: &str = "/take-back";
@@ -22,7 +21,7 @@ impl SignedInRequest {
         let Some(consents) = &sso.consents else {
             return Vec::new();
         };
-        let identity = sso.authn.identify(self.person()).await;
+        let identity = self.context().identify(&self.session.tgt.principal).await;
         let allowed = consents.of(self.person(), &identity);
         let row = |one: &Allowed| {
             let context = self.context();
@@ -33,7 +32,7 @@ impl SignedInRequest {
                 id => one.application.as_str(),
                 name => self.name_of(&one.application),
                 learns => names.into_iter().collect::<Vec<_>>().join(", "),
-                lasts => one.scopes.contains(LASTING),
+                lasts => one.scopes.contains(OFFLINE_ACCESS),
                 since => one.at,
                 is_notice => noticed(&one.application).is_some(),
             }
@@ -50,44 +49,6 @@ impl SignedInRequest {
         let registered = self.site.sso.services.client(application);
         registered.map_or_else(|| application.to_owned(), |found| found.name.clone())
     }
-
-    /// Ends the tokens that an application has got in the sessions of the person, and its own session.
-    async fn end_tokens(&self, application: &str) -> Result<(), Hindrance> {
-        let filter = Filter {
-            user: Some(self.person().to_owned()),
-            limit: Some(LIMIT_MAX),
-            ..Filter::default()
-        };
-        let found = self.site.admin.find_sessions(&filter, Pick::Any).await?;
-        let tickets = &self.site.sso.tickets;
-        for session in &found.sessions {
-            let offline = Offline::of(&session.body.fields);
-            let mut ended = match offline.is_some_and(|offline| offline.application == application)
-            {
-                true => tickets.end_offline(session.entry.key).await,
-                false => Ok(()),
-            };
-            for code in self.codes_of(session, application) {
-                ended = ended.and(tickets.end_grants_of(&code).await);
-            }
-            if let Err(error) = ended {
-                tracing::warn!(%error, "tokens go on after a consent was taken back");
-            }
-        }
-        Ok(())
-    }
-
-    /// The tickets of the codes that an application got in a session.
-    fn codes_of(&self, session: &Session, application: &str) -> Vec<TicketId> {
-        let visits = session.entry.services.iter();
-        let own = visits.filter(|(key, used)| {
-            let registered = self.site.sso.services.of_visit(*key, used);
-            let terms = registered.as_ref().and_then(|found| found.oidc.as_ref());
-            terms.is_some_and(|terms| terms.client_id == application)
-        });
-        own.filter_map(|(_, used)| TicketId::parse(&used.ticket).ok())
-            .collect()
-    }
 }
 
 /// `POST /account/take-back`: the application `application` may learn nothing more, or its notice is shown again.
@@ -97,8 +58,11 @@ pub(super) async fn take_back(request: SignedInRequest) -> Response {
     let Some(consents) = &sso.consents else {
         return request.refused("", "account_not_saved", &[]);
     };
-    let identity = sso.authn.identify(person).await;
-    let taken = consents.take_back(person, &identity, application);
+    let identity = request
+        .context()
+        .identify(&request.session.tgt.principal)
+        .await;
+    let taken = consents.take_back(person, &identity, application, sso.replica.date_now());
     if let Err(error) = taken.await {
         return request.not_saved(&error);
     }
@@ -108,8 +72,6 @@ pub(super) async fn take_back(request: SignedInRequest) -> Response {
         return request.done("", "account_notice_forgotten", &[("name", name)]);
     }
     context.audit(Action::ConsentTakenBack, Some(person), application);
-    if let Err(hindrance) = request.end_tokens(application).await {
-        return request.hindered(&hindrance);
-    }
+    gate::end_client_tokens(&context, person, application).await;
     request.done("", "account_taken_back", &[("name", name)])
 }

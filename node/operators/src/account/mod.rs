@@ -37,7 +37,8 @@ use crate::site::signed_in_request::UncheckedRequest;
 use crate::site::{Again, ProvenChange, Site, pending_form, signed_in_request};
 use castor_cluster::tickets::Session;
 use castor_ops::server::Peer;
-use castor_services::factors::{Factor, day_pass_end, is_shown};
+use castor_services::authentication::Authentication;
+use castor_services::factors::Factor;
 use castor_sso::factors::kinds;
 use castor_sso::factors::record::FRESH_MS;
 use castor_sso::factors::{Factors, Record};
@@ -160,7 +161,10 @@ impl Site for Account {
             true => SETUP_MS,
             false => FRESH_MS,
         };
-        if day_pass_end(&tgt.principal).is_some() {
+        if Authentication::of(&tgt.principal)
+            .bypass_code_end()
+            .is_some()
+        {
             // *Security*: who sets up a factor with it could go on after its end.
             return Err(Box::new(request.refuse("pass", &tgt.principal.id)));
         }
@@ -170,7 +174,9 @@ impl Site for Account {
             .map(|factors| factors.of(&tgt.principal.id));
         let own = change.session.key();
         let is_open = record.is_some_and(|record| record.is_ok_and(|one| one.is_open_to(&own)));
-        match request.age_of_proof(tgt) <= limit && (is_open || is_shown(&tgt.principal)) {
+        match request.age_of_proof(tgt) <= limit
+            && (is_open || Authentication::of(&tgt.principal).has_verified_factor())
+        {
             true => Ok(None),
             false => request.prove_again(tgt),
         }

@@ -4,6 +4,7 @@ use super::SignedInRequest;
 use castor_services::access::Access;
 use castor_services::definition::Standing;
 use castor_services::factors::Factor;
+use castor_services::rules::is_selected;
 
 /// A demand for a second factor.
 pub(super) struct Demand {
@@ -35,7 +36,9 @@ impl SignedInRequest {
         let mut demands = Vec::new();
         // Nobody needs a factor of their own where Duo does as well.
         let has_duo = self.context().has_duo();
-        if !has_duo && sso.config.load().factors.is_demanded_of(&tgt.principal) {
+        if !has_duo
+            && is_selected(&sso.config.load().factors.demanded_of, &tgt.principal).is_possible()
+        {
             demands.push(Demand {
                 by: None,
                 wanted: Factor::OWN.to_vec(),

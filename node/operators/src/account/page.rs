@@ -8,8 +8,8 @@ use super::needed_factors::{Demand, is_missed};
 use crate::admin::{Filter, Pick, handle_of};
 use castor_cluster::tickets::Offline;
 use castor_proto::ticket::Principal;
+use castor_services::authentication::Authentication;
 use castor_services::factors::Factor;
-use castor_services::upstream;
 use castor_sso::factors::kinds;
 use castor_sso::factors::{Browser, Record};
 use castor_web::agent;
@@ -43,7 +43,7 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
         Ok(found) => found,
         Err(hindrance) => return request.hindered(&hindrance),
     };
-    let tickets = &request.site.sso.tickets;
+    let tickets = &request.site.sso.replica;
     let ring = tickets.keyring();
     let sessions = found.sessions.iter().map(|session| {
         context! {
@@ -80,7 +80,7 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
 
 /// What people call the other provider at which somebody has signed in.
 fn provider_of(request: &SignedInRequest, person: &Principal) -> Option<String> {
-    let name = upstream::provider(person)?;
+    let name = Authentication::of(person).provider()?;
     let provider = request.site.sso.upstreams.find(name);
     Some(provider.map_or_else(|| name.to_owned(), |one| request.context().title_of(&one)))
 }
@@ -108,7 +108,7 @@ fn kind(request: &SignedInRequest, record: &Record, demands: &[Demand], factor: 
 }
 
 fn of_record(request: &SignedInRequest, record: &Record) -> Value {
-    let now = request.site.sso.tickets.date_now();
+    let now = request.site.sso.replica.date_now();
     let own = request.context().known_browser(record);
     let own = own.map(|browser| browser.digest.clone());
     let row = |browser: &Browser| {

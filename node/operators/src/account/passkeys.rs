@@ -6,7 +6,7 @@ use minijinja::{Value, context};
 use super::SignedInRequest;
 use castor_authn::Identity;
 use castor_ops::audit::Action;
-use castor_services::factors::is_by_passkey;
+use castor_services::authentication::{Authentication, Method};
 use castor_sso::factors::Record;
 use castor_sso::factors::kinds::key::signals;
 use castor_sso::mail::What;
@@ -64,7 +64,7 @@ pub(super) async fn set_alone(request: SignedInRequest) -> Response {
         return request.refused("", "account_passkey_off", &[]);
     }
     // A second factor is worth nothing without the password, so only that can make more of it.
-    if alone && is_by_passkey(&request.session.tgt.principal) {
+    if alone && Authentication::of(&request.session.tgt.principal).method() == Method::Passkey {
         let (prefix, service) = (context.sso.prefix(), encode(ACCOUNT.service));
         return context.redirect(&format!(
             "{prefix}{LOGIN}?service={service}&renew=true&choose=password"
@@ -100,7 +100,7 @@ pub(super) async fn set_alone(request: SignedInRequest) -> Response {
     }
     if is_new && alone {
         request.tell(What::Passkey, &request.client.request_id);
-        context.bind(factors, request.person());
+        context.bind(factors, &request.session.tgt.principal);
     }
     request.done("", said, &[("name", name)])
 }

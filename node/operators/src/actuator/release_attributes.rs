@@ -16,6 +16,7 @@ use serde_json::{Map, Value, json};
 use super::Actuator;
 use super::input::{ParsedQuery, Said, bad, given};
 use crate::admin::{Actor, refusal};
+use castor_authn::{AccountDetails, Admission, Admitted};
 use castor_authn::{Credential, Decision};
 use castor_cas::outcome::{AuthenticationFacts, Outcome, Success};
 use castor_cas::response::json::{self, Single};
@@ -26,7 +27,7 @@ use castor_services::RegisteredService;
 use castor_services::access::{Access, Asking};
 use castor_services::release::Released;
 use castor_services::service_url::ServiceUrl;
-use castor_sso::sign_in::service_ticket::reason_for;
+use castor_sso::gate;
 
 /// The person and the application. Contains a password: do not print it.
 #[derive(Deserialize)]
@@ -80,19 +81,16 @@ async fn rehearse(actuator: &Actuator, actor: &Actor, wish: &Wish) -> Result<Val
     };
     let person = person(actuator, actor, username, given(wish.password.as_ref())).await;
     let outcome = match &person {
-        Ok((_, handler)) => format!("{handler}: shown"),
+        Ok(account) => format!("{}: shown", account.handler),
         Err((why, _)) => (*why).to_owned(),
     };
     let shown = actuator.admin.named(username).await;
     let what = format!("{shown} for {}: {outcome}", url.as_str());
     actuator.admin.record(actor, Action::AttributesShown, what);
-    let (principal, handler) = person.map_err(|(_, refusal)| refusal)?;
-    Ok(described(
-        actuator,
-        &registered,
-        &url,
-        (&principal, handler),
-    ))
+    let account = person.map_err(|(_, refusal)| refusal)?;
+    let (handler, mut principal) = (account.handler, gate::to_principal(account));
+    gate::fit_into_session(&actuator.sso, &mut principal);
+    Ok(described(actuator, &registered, &url, &principal, handler))
 }
 
 /// The person and the handler that knows them, or a word for the audit record and the answer.
@@ -101,9 +99,18 @@ async fn person(
     actor: &Actor,
     username: &str,
     password: Option<&str>,
-) -> Result<(Principal, &'static str), (&'static str, Box<Response>)> {
+) -> Result<Admitted, (&'static str, Box<Response>)> {
     let sso = &actuator.sso;
     let config = sso.config.load_full();
+    let unavailable = || {
+        (
+            "not_now",
+            Box::new(refusal(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this cannot be decided at the moment; try again",
+            )),
+        )
+    };
     let Some(password) = password else {
         let says = "no such user can sign in, or Castor can only find this user with the password: send it in a POST";
         let unknown = || {
@@ -113,8 +120,11 @@ async fn person(
             )
         };
         let meant = config.authn.user_name(username);
-        let found = sso.authn.look_up(meant).await;
-        return found.ok_or_else(unknown);
+        return match sso.authn.admit(meant).await {
+            Admission::Yes(account) => Ok(*account),
+            Admission::No(_) => Err(unknown()),
+            Admission::NotNow => Err(unavailable()),
+        };
     };
     let credential = Credential::typed(username, password, &config.authn)
         .map_err(|error| ("malformed", Box::new(bad(error.to_string()))))?;
@@ -128,10 +138,18 @@ async fn person(
     })?;
     match sso.authn.authenticate(&credential).await {
         Decision::Accepted {
-            principal, handler, ..
+            principal,
+            handler,
+            without,
+            ..
         } => {
             attempt.accepted().await;
-            Ok((principal, handler))
+            Ok(Admitted {
+                principal,
+                details: AccountDetails::default(),
+                handler,
+                without,
+            })
         }
         Decision::Rejected(rejection) | Decision::Told { rejection, .. } => {
             attempt.failed().await;
@@ -141,11 +159,7 @@ async fn person(
                 Box::new(refusal(StatusCode::FORBIDDEN, says)),
             ))
         }
-        Decision::NotNow(_) => {
-            let says = "this cannot be decided at the moment; try again";
-            let refusal = refusal(StatusCode::SERVICE_UNAVAILABLE, says);
-            Err(("not_now", Box::new(refusal)))
-        }
+        Decision::NotNow(_) => Err(unavailable()),
     }
 }
 
@@ -153,7 +167,8 @@ fn described(
     actuator: &Actuator,
     registered: &Arc<RegisteredService>,
     url: &ServiceUrl,
-    (principal, handler): (&Principal, &str),
+    principal: &Principal,
+    handler: &str,
 ) -> Value {
     let headers = HeaderMap::new();
     let asking = Asking {
@@ -165,7 +180,7 @@ fn described(
     let released = registered.release(principal, &url.matchable());
     let outcome = match &released {
         Some(released) if access == Access::Granted => success(released, asking.now),
-        Some(_) => Outcome::unauthorized(reason_for(access)),
+        Some(_) => Outcome::unauthorized(Reason::AccessRefused),
         None => Outcome::unauthorized(Reason::NoUserName),
     };
     let attributes: Option<Map<String, Value>> = released.as_ref().map(|released| {
@@ -185,7 +200,7 @@ fn described(
         "access": match access {
             Access::Granted => "granted",
             Access::Closed => "closed",
-            Access::Refused | Access::Factor => "refused",
+            Access::Refused | Access::Unknown => "refused",
         },
         "validationResponses": {
             "CAS1": plain::write(&outcome),

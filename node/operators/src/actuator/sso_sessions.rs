@@ -19,6 +19,7 @@ use super::input::{ParsedQuery, Slice, bad, given};
 use crate::admin::{Actor, Ended, Filter, LIMIT_MAX, Pick, Session, failed, handle_of, refusal};
 use castor_config::clock;
 use castor_ops::audit::masked;
+use castor_services::authentication::{Authentication, is_hidden};
 use castor_services::upstream;
 
 /// Shown in place of attribute values.
@@ -172,10 +173,10 @@ fn described(session: &Session, ring: &KeyRing, handle: &Handle) -> Value {
     let when = |ms| format!("{:.3}", clock::timestamp(handle.date(ms)));
     let Session { entry, body, tgt } = session;
     let attributes: Map<String, Value> = (tgt.principal.attributes.iter())
-        .filter(|(name, _)| !upstream::is_mark(name))
+        .filter(|(name, _)| !is_hidden(name))
         .map(|(name, _)| (name.clone(), json!([HIDDEN])))
         .collect();
-    let authentication = match upstream::provider(&tgt.principal) {
+    let authentication = match Authentication::of(&tgt.principal).provider() {
         Some(name) => {
             json!({ "successfulAuthenticationHandlers": [upstream::HANDLER], "clientName": [name] })
         }

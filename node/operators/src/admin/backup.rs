@@ -20,7 +20,8 @@ use castor_api::backup::Backup;
 use castor_cluster::documents::name_ids::NAME_IDS;
 use castor_cluster::documents::saml_key::{KeyState, StoredKey};
 use castor_cluster::documents::{
-    CONSENT, Documents, Naming, OIDC_KEY, Restore, SAML_KEY, SAML_METADATA, SECOND_FACTOR,
+    CONSENT, Documents, GENERATIONS, Naming, OIDC_KEY, Restore, SAML_KEY, SAML_METADATA,
+    SECOND_FACTOR,
 };
 use castor_ops::audit::Action;
 use castor_services::factors::Factor;
@@ -160,6 +161,7 @@ fn named(id: &Id, plain: &str) -> String {
         OIDC_KEY => format!("key {} of the OpenID Connect provider", id.key),
         SECOND_FACTOR => second_factors(id, plain),
         CONSENT => consents(plain),
+        GENERATIONS => "when services were disabled or deleted".to_owned(),
         NAME_IDS => "persistent names of people at SAML applications".to_owned(),
         SAML_METADATA => "fetched SAML metadata".to_owned(),
         _ => plain.to_owned(),
@@ -211,6 +213,9 @@ fn second_factors(id: &Id, plain: &str) -> String {
     }
     if about.stands_for.is_some() {
         return format!("pass for today{of_person}");
+    }
+    if id.key.ends_with("-roles") {
+        return format!("roles that IdPs have granted{of_person}");
     }
     if id.key.ends_with("-owner") {
         return format!("owner of the second factors{of_person}");

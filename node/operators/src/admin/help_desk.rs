@@ -22,7 +22,10 @@ use castor_cluster::documents::ChangeRefusal;
 use castor_config::Operator;
 use castor_config::clock;
 use castor_ops::audit::Action;
+use castor_services::roles::Roles;
+use castor_services::rules::Truth;
 use castor_sso::factors::day_pass::Lent;
+use castor_sso::gate::to_principal;
 use castor_sso::mail::{Notice, What};
 
 /// Who gets a pass.
@@ -106,24 +109,48 @@ impl Admin {
         if operators().all(|one| matches!(one, Operator::Named(_))) {
             return Some(false);
         }
+        let remembered = self
+            .second_factors()
+            .ok()?
+            .upstream_roles(&record.person)
+            .ok()?;
+        let is_configured = |idp: &String| {
+            config
+                .authn
+                .upstream
+                .0
+                .iter()
+                .any(|one| one.name == *idp && one.grants_rights)
+        };
+        let mut granted = remembered
+            .iter()
+            .filter(|(idp, _)| is_configured(idp))
+            .flat_map(|(_, granted)| granted);
+        if granted.any(|(attribute, value)| operators().any(|one| matches!(one, Operator::With { attribute: a, value: v } if a == attribute && v == value))) {
+   return Some(true);
+ }
         let filter = Filter {
             user: Some(record.person.clone()),
             limit: Some(SESSIONS),
             ..Filter::default()
         };
         let found = self.find_sessions(&filter, Pick::LastUsed).await.ok()?;
-        let mut sessions = found.sessions.iter();
-        if sessions.any(|session| operators().any(|one| one.is(&session.tgt.principal))) {
-            return Some(true);
-        }
-        match self.chain.as_ref()?.admit(&record.person).await {
-            Admission::Yes(found) if operators().any(|one| one.is(&found.principal)) => Some(true),
-            Admission::Yes(found) => found.without.is_empty().then_some(false),
-            // Some directories tell attributes only at the sign-in. Those of the sessions are from there.
-            Admission::No(_) => (found.total > 0).then_some(false),
-            // *Security*: the person may have become an administrator since the last sign-in.
-            Admission::NotNow => None,
-        }
+        let in_sessions = found
+            .sessions
+            .iter()
+            .map(|session| Roles::of(&session.tgt.principal, &config).exceeds_help_desk())
+            .max();
+        let is_operator = match self.chain.as_ref()?.admit(&record.person).await {
+            _ if in_sessions == Some(Truth::True) => Truth::True,
+            Admission::Yes(account) => {
+                Roles::of(&to_principal(*account), &config).exceeds_help_desk()
+            }
+            // Some directories give attributes only at the login. Those of the sessions are from there.
+            Admission::No(_) => in_sessions?,
+            // *Security*: the user may have become an administrator since the last login.
+            Admission::NotNow => Truth::Unknown,
+        };
+        (is_operator != Truth::Unknown).then(|| is_operator.is_certain())
     }
 
     /// Gives somebody a pass for a day. Goes on to the end after the client has disconnected.

@@ -24,7 +24,7 @@ use super::{Admin, Hindrance};
 use castor_authn::spelling::{self, composed};
 use castor_cluster::tickets::Offline;
 use castor_ops::audit::{self, Action};
-use castor_services::factors::day_pass_end;
+use castor_services::authentication::Authentication;
 use castor_sso::slo::{By, Reason, SessionEnd};
 
 /// Sessions in one answer: the default, then the maximum.
@@ -138,7 +138,10 @@ impl Session {
         self.is_live(now)
             && (!filter.without_key || !has_key())
             && filter.except != Some(self.entry.key)
-            && (!filter.by_day_pass || day_pass_end(&self.tgt.principal).is_some())
+            && (!filter.by_day_pass
+                || Authentication::of(&self.tgt.principal)
+                    .bypass_code_end()
+                    .is_some())
             && filter.user.as_deref().is_none_or(is_person)
             && (filter.folded.as_ref())
                 .is_none_or(|name| *name == spelling::folded(&self.tgt.principal.id))

@@ -132,7 +132,7 @@ async fn trial_result(
 }
 
 fn states(sso: &Sso) -> Vec<UpstreamState> {
-    let now = clock::timestamp(sso.tickets.date_now());
+    let now = clock::timestamp(sso.replica.date_now());
     sso.upstreams.states(&sso.config.load(), now)
 }
 

@@ -35,7 +35,7 @@ async fn show(request: SignedInRequest) -> Response {
         Ok(counted) => counted,
         Err(hindrance) => return request.hindered(&hindrance),
     };
-    let now = request.site.sso.tickets.date_now();
+    let now = request.site.sso.replica.date_now();
     let length = now.saturating_sub(counted.from);
     let rows = counted.actions.iter().map(|(action, count)| {
         context! { name => action.title(), action => action.name(), count }

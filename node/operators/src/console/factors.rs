@@ -112,7 +112,7 @@ async fn list(request: SignedInRequest) -> Response {
 }
 
 fn row(request: &SignedInRequest, record: &Record) -> Value {
-    let now = request.site.sso.tickets.date_now();
+    let now = request.site.sso.replica.date_now();
     // What most people have comes first.
     let factors = Factor::OWN.into_iter().rev().flat_map(|factor| {
         let things = kinds::of(factor).things(record).into_iter();

@@ -72,7 +72,7 @@ async fn show(request: SignedInRequest) -> Response {
 /// What `castor doctor` finds without leaving this node. It names files that a node cannot use only by their number, so those
 /// of this node are added.
 fn findings(request: &SignedInRequest, picture: &Picture) -> Vec<Value> {
-    let now = i64::try_from(request.site.sso.tickets.date_now() / 1_000).unwrap_or(i64::MAX);
+    let now = i64::try_from(request.site.sso.replica.date_now() / 1_000).unwrap_or(i64::MAX);
     let checks = doctor::examine(picture, now).into_iter();
     let found = checks.flat_map(|(_, outcome)| match outcome {
         Outcome::Bad(findings) => findings,
@@ -187,7 +187,7 @@ fn providers(picture: &Picture) -> Vec<Value> {
 }
 
 fn keys(request: &SignedInRequest) -> Vec<Value> {
-    let ring = request.site.sso.tickets.keyring();
+    let ring = request.site.sso.replica.keyring();
     let keys = ring.iter().map(|entry| {
         let (id, created) = (entry.id().to_string(), entry.key().created());
         context! { id, role => entry.role().as_str(), created }

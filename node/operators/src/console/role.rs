@@ -12,9 +12,9 @@ use crate::site::look::Look;
 use crate::site::signed_in_request::UncheckedRequest;
 use crate::site::{Again, ProvenChange, Site, pending_form};
 use castor_cluster::tickets::Session;
-use castor_config::{self as config, Operator};
+use castor_config::Config;
 use castor_ops::server::Peer;
-use castor_services::upstream;
+use castor_services::roles::Roles;
 use castor_sso::sign_in::Sso;
 use castor_sso::sign_in::sites::{CONSOLE, Entry};
 use castor_web::pages::ErrorKind;
@@ -46,15 +46,15 @@ pub(crate) enum Changes {
 
 impl Role {
     /// The role of a person, if they have one. It is looked up for every request, so that a change counts at once.
-    pub(super) fn of(person: &Principal, config: &config::Console) -> Option<Self> {
-        let is_among = |operators: &[Operator]| operators.iter().any(|one| one.is(person));
-        if is_among(&config.admins) {
+    pub(super) fn of(person: &Principal, config: &Config) -> Option<Self> {
+        let roles = Roles::of(person, config);
+        if roles.admin.is_certain() {
             return Some(Self {
                 sees_all: true,
                 changes: Changes::Everything,
             });
         }
-        let (sees_all, helps) = (is_among(&config.viewers), is_among(&config.help_desk));
+        let (sees_all, helps) = (roles.viewer.is_certain(), roles.help_desk.is_certain());
         let changes = match helps {
             true => Changes::HelpDesk,
             false => Changes::Nothing,
@@ -129,11 +129,6 @@ impl Site for Console {
         }
     }
 
-    /// Somebody may have registered a second factor since.
-    fn is_enough(request: &UncheckedRequest<'_, Self>, session: &Session) -> bool {
-        CONSOLE.is_satisfied(&request.context, &session.tgt.principal)
-    }
-
     fn role(
         request: &UncheckedRequest<'_, Self>,
         session: &Session,
@@ -141,8 +136,7 @@ impl Site for Console {
     ) -> Result<Role, Box<Response>> {
         let config = request.context.sso.config.load();
         let person = &session.tgt.principal;
-        let entitled = upstream::for_rights(person, &config.authn.upstream);
-        let role = entitled.and_then(|person| Role::of(&person, &config.console));
+        let role = Role::of(person, &config);
         let role = role.ok_or_else(|| Box::new(request.refuse("person", &person.id)))?;
         match page_of(place) {
             // What waits there goes on to its own place.
@@ -189,6 +183,7 @@ impl Site for Console {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use castor_config as config;
 
     #[test]
     fn names_and_attributes_decide_and_more_wins() {
@@ -200,7 +195,7 @@ mod tests {
             ],
             ..config::Sources::default()
         });
-        let config = config.unwrap().config.console;
+        let config = config.unwrap().config;
         let role = |sees_all, changes| Some(Role { sees_all, changes });
         let admin = role(true, Changes::Everything);
         for (name, group, role) in [

@@ -9,7 +9,7 @@ use super::{Console, Page, SignedInRequest};
 use crate::admin::{Filter, LIMIT_MAX, Pick, Session, handle_of};
 use castor_cluster::tickets::Offline;
 use castor_ops::audit::masked;
-use castor_services::upstream;
+use castor_services::authentication::Authentication;
 use castor_services::url::without_session;
 use castor_sso::sign_in::sites::SCHEME;
 use castor_web::form;
@@ -123,7 +123,7 @@ async fn list(request: SignedInRequest) -> Response {
 }
 
 fn row(request: &SignedInRequest, session: &Session) -> Value {
-    let tickets = &request.site.sso.tickets;
+    let tickets = &request.site.sso.replica;
     let Session { entry, body, tgt } = session;
     let visited = entry.services.iter().map(|(_, visited)| visited);
     let mut visited: Vec<_> = visited
@@ -150,7 +150,7 @@ fn row(request: &SignedInRequest, session: &Session) -> Value {
         began => tickets.date(tgt.authenticated_at),
         used => tickets.date(entry.last_used),
         ends => tickets.date(body.hard_expiry),
-        provider => upstream::provider(&tgt.principal),
+        provider => Authentication::of(&tgt.principal).provider(),
         remembered => tgt.remember_me,
         offline => Offline::of(&body.fields).map(|offline| offline.application),
         is_own => entry.key == request.session.key(),

@@ -102,7 +102,7 @@ impl Look {
             t => texts.value(),
             done => said,
             is_refused => done.as_ref().is_some_and(|done| done.is_refused),
-            now => context.sso.tickets.date_now(),
+            now => context.sso.replica.date_now(),
             at => format!("{prefix}{}", S::ENTRY.path),
             prefix,
             brand => context! { title => web.title.as_str(), logo => web.logo.as_str() },
@@ -145,7 +145,7 @@ impl<S: Site> SignedInRequest<S> {
 
     /// The same with another status.
     pub(crate) fn page_as(&self, status: StatusCode, template: &str, own: Value) -> Response {
-        let ring = self.site.sso().tickets.keyring();
+        let ring = self.site.sso().replica.keyring();
         let session = self.session.key();
         let token = move |place: String| proof::token::<S>(&ring, &session, &place);
         let shell = context! {

@@ -56,11 +56,6 @@ pub(crate) trait Site: Clone + Send + Sync + Sized + 'static {
         peer: Option<&Peer>,
     ) -> Result<(), Box<Response>>;
 
-    /// Whether a session may be used here; otherwise the person signs in with what it lacks.
-    fn is_enough(_: &UncheckedRequest<'_, Self>, _: &Session) -> bool {
-        true
-    }
-
     /// What a signed-in person may do who asks for this place. The refusal is the answer.
     fn role(
         request: &UncheckedRequest<'_, Self>,

@@ -50,7 +50,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
                 (BODY.to_owned(), body),
             ],
         };
-        match self.context.sso.tickets.keep(state, LIFE).await {
+        match self.context.sso.replica.keep(state, LIFE).await {
             Ok(id) => {
                 let place = PLACE.replace("{id}", id.as_str());
                 self.send_to_sign_in(&PagePath::new(&place), again)
@@ -64,7 +64,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
 /// Shows a form that was kept, with a button that sends it.
 pub(crate) async fn show<S: Site>(Path(id): Path<String>, request: SignedInRequest<S>) -> Response {
     let taken = match TicketId::parse(&id) {
-        Ok(id) => request.site.sso().tickets.use_state(&id).await,
+        Ok(id) => request.site.sso().replica.use_state(&id).await,
         Err(_) => Ok(None),
     };
     let state = match taken {

@@ -2,15 +2,14 @@
 //! service ticket. The ticket is checked within this process.
 
 use axum::response::Response;
-use castor_proto::ticket::{Payload, Tgt, TicketId};
+use castor_proto::ticket::{Tgt, TicketId};
 
 use super::Site;
 use super::signed_in_request::UncheckedRequest;
-use castor_cluster::tickets::{ClaimRequest, Consumed, Found, Session};
-use castor_ops::audit::Action;
+use castor_services::authentication::{Authentication, authenticated_at};
 use castor_services::upstream;
+use castor_sso::gate::{self, Denial};
 use castor_sso::sign_in::request::set_cookie;
-use castor_web::cookies::Presented;
 use castor_web::form;
 use castor_web::pages::ErrorKind;
 use castor_web::paths::LOGIN;
@@ -62,13 +61,15 @@ impl<S: Site> UncheckedRequest<'_, S> {
 
     /// How many milliseconds ago somebody has proved who they are.
     pub(crate) fn age_of_proof(&self, tgt: &Tgt) -> u64 {
-        let now = self.context.sso.tickets.now();
-        now.saturating_sub(upstream::proved_at(tgt))
+        let now = self.context.sso.replica.now();
+        now.saturating_sub(authenticated_at(tgt).unwrap_or(0))
     }
 
     /// Asks somebody to prove anew who they are. The refusal says that their provider cannot be made to ask them.
     pub(crate) fn prove_again(&self, tgt: &Tgt) -> Result<Option<Again>, Box<Response>> {
-        let name = upstream::provider(&tgt.principal).filter(|_| tgt.handler == upstream::HANDLER);
+        let name = Authentication::of(&tgt.principal)
+            .provider()
+            .filter(|_| tgt.handler == upstream::HANDLER);
         let provider = name.and_then(|name| self.context.sso.upstreams.find(name));
         match provider.filter(|provider| !provider.can_force()) {
             // Without an account, the password form would be of no use.
@@ -79,56 +80,21 @@ impl<S: Site> UncheckedRequest<'_, S> {
 
     /// Takes the ticket with which the browser comes back. The address without it is what people see and keep.
     pub(super) async fn take_ticket(&self, place: &PagePath, ticket: &str) -> Response {
-        let session = match self.session_of(ticket).await {
+        let consumed = match TicketId::parse(ticket) {
+            Ok(id) => gate::consume_site_ticket(&self.context, &S::ENTRY, &id).await,
+            Err(_) => Err(Denial::SESSION_ENDED),
+        };
+        let session = match consumed {
             Ok(session) => session,
-            Err(refusal) => return *refusal,
+            Err(denial) if denial.is_temporary() => return self.context.error(ErrorKind::Unready),
+            Err(_) => return self.refuse("ticket", ""),
         };
         let mut response = self.context.redirect(&self.site.at(&place.0));
-        set_cookie(&mut response, self.new_pass(&session));
+        set_cookie(
+            &mut response,
+            self.new_pass(session.id(), session.user_name()),
+        );
         response
-    }
-
-    /// The session that a ticket belongs to. It must be the browser's own one: a link with the ticket of somebody else must not
-    /// sign in as them.
-    async fn session_of(&self, ticket: &str) -> Result<Session, Box<Response>> {
-        let tickets = &self.context.sso.tickets;
-        let failed = || Box::new(self.refuse("ticket", ""));
-        let id = TicketId::parse(ticket).map_err(|_| failed())?;
-        let claim = ClaimRequest {
-            request_id: &self.context.client.request_id,
-            endpoint: S::ENTRY.path,
-            ticket: &id,
-            service: S::ENTRY.service,
-            pgt_url: None,
-            renew: false,
-            format: None,
-        };
-        let refused = Action::ServiceTicketValidateFailed;
-        let shown = format!("{} for {}", id.masked(), S::ENTRY.service);
-        let granted = match tickets.consume(&claim).await {
-            Consumed::Granted(granted) => granted,
-            Consumed::Refused(refusal) => {
-                let what = format!("{shown}: {}", refusal.as_str());
-                self.context.audit(refused, None, what);
-                return Err(failed());
-            }
-            Consumed::Undecided => return Err(Box::new(self.context.error(ErrorKind::Unready))),
-        };
-        let who = &granted.session.principal.id;
-        let is_for_site =
-            matches!(&granted.payload, Payload::St(st) if st.registered_service == S::ENTRY.id);
-        if let Presented::Session { id, .. } = self.context.presented()
-            && is_for_site
-            && granted.ancestors.first() == Some(&id.key())
-            && let Found::Live(session) = tickets.session(&id).await
-        {
-            self.context
-                .audit(Action::ServiceTicketValidated, Some(who), shown);
-            return Ok(*session);
-        }
-        let what = format!("{shown}: not of this browser's session");
-        self.context.audit(refused, Some(who), what);
-        Err(failed())
     }
 }
 

@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::extract::{FromRequest, Request};
 use axum::response::{IntoResponse as _, Response};
 use castor_proto::seal::aead::NONCE_BYTES;
+use castor_proto::ticket::TicketId;
 use http::{HeaderValue, Method, StatusCode, header, request};
 use minijinja::context;
 
@@ -18,8 +19,8 @@ use super::pending_form::PendingForm;
 use super::sign_in::{Again, PagePath};
 use super::{ProvenChange, Site, proof};
 use crate::admin::Actor;
-use castor_cluster::tickets::{Found, Session};
 use castor_ops::server::Peer;
+use castor_sso::gate::{self, SiteSession};
 use castor_sso::sign_in::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
 use castor_web::form::{self, Form};
 use castor_web::headers;
@@ -34,7 +35,7 @@ pub(crate) struct SignedInRequest<S: Site> {
     /// The head of the request.
     pub(crate) head: request::Parts,
     /// The person.
-    pub(crate) session: Session,
+    pub(crate) session: SiteSession,
     pub(crate) role: S::Role,
     /// The parsed query.
     pub(crate) query: Form,
@@ -127,7 +128,7 @@ impl<S: Site> SignedInRequest<S> {
 
 /// What a [`SignedInRequest`] needs to know about the person.
 struct Entered<S: Site> {
-    session: Session,
+    session: SiteSession,
     role: S::Role,
     form: Form,
     pass: Option<HeaderValue>,
@@ -136,7 +137,7 @@ struct Entered<S: Site> {
 /// Who sent a request.
 enum Sender {
     /// Somebody with a live session.
-    Here(Box<Session>),
+    Here(Box<SiteSession>),
     /// Nobody, until they sign in.
     Nobody(Again),
 }
@@ -179,16 +180,16 @@ impl<S: Site> UncheckedRequest<'_, S> {
 
     fn pass(&self) -> Option<Pass> {
         let pin = self.context.pin();
-        let ring = self.context.sso.tickets.keyring();
+        let ring = self.context.sso.replica.keyring();
         Pass::read::<S>(self.context.headers, &ring, pin.as_deref())
     }
 
     /// The cookie for a session that is used now.
-    pub(crate) fn new_pass(&self, session: &Session) -> Option<HeaderValue> {
-        let tickets = &self.context.sso.tickets;
+    pub(crate) fn new_pass(&self, session: &TicketId, user: &str) -> Option<HeaderValue> {
+        let tickets = &self.context.sso.replica;
         let pass = Pass {
-            session: session.id.clone(),
-            person: pass::digest(&session.tgt.principal.id),
+            session: session.clone(),
+            person: pass::digest(user),
             seen: tickets.now(),
         };
         let nonce = self.context.sso.rng.bytes::<NONCE_BYTES>();
@@ -196,18 +197,16 @@ impl<S: Site> UncheckedRequest<'_, S> {
     }
 
     async fn known(&self, pass: &Pass) -> Result<Sender, Box<Response>> {
-        let tickets = &self.context.sso.tickets;
+        let tickets = &self.context.sso.replica;
         if S::ENDS_IDLE && pass.is_idle(tickets.now()) {
             return Ok(Sender::Nobody(Again::Password));
         }
-        match tickets
-            .session(&pass.session)
-            .await
-            .settle(self.context.retry())
-        {
-            Found::Live(session) if S::is_enough(self, &session) => Ok(Sender::Here(session)),
-            Found::Live(_) | Found::Gone | Found::Unplaced => Ok(Sender::Nobody(Again::Session)),
-            Found::Undecided => Err(Box::new(self.context.error(ErrorKind::Unready))),
+        match gate::authorize_site(&self.context, &S::ENTRY, &pass.session).await {
+            Ok(session) => Ok(Sender::Here(Box::new(session))),
+            Err(denial) if denial.is_temporary() => {
+                Err(Box::new(self.context.error(ErrorKind::Unready)))
+            }
+            Err(_) => Ok(Sender::Nobody(Again::Session)),
         }
     }
 
@@ -220,7 +219,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
             Sender::Here(session) => session,
             Sender::Nobody(again) => return Err(Box::new(self.send_to_sign_in(place, again))),
         };
-        self.enter(*session, &pass, (place, Form::default()))
+        self.enter(*session, &pass, place, Form::default())
     }
 
     /// Lets somebody in who changes something.
@@ -233,7 +232,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
         let body = multipart::plain(kind.and_then(|kind| kind.to_str().ok()), body);
         let form =
             Form::parse(&body).map_err(|_| Box::new(self.context.error(ErrorKind::Request)))?;
-        let ring = self.context.sso.tickets.keyring();
+        let ring = self.context.sso.replica.keyring();
         let token = form.one(proof::FIELD).ok().flatten().unwrap_or_default();
         let pass = self.pass().filter(|pass| {
             proof::is_from_here(&self.context)
@@ -244,7 +243,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
         };
         let again = match self.known(&pass).await? {
             Sender::Here(session) => {
-                let entered = self.enter(*session, &pass, (place, form))?;
+                let entered = self.enter(*session, &pass, place, form)?;
                 let change = ProvenChange {
                     session: &entered.session,
                     place: place.path(),
@@ -266,14 +265,17 @@ impl<S: Site> UncheckedRequest<'_, S> {
 
     fn enter(
         &self,
-        session: Session,
+        session: SiteSession,
         pass: &Pass,
-        (place, form): (&PagePath, Form),
+        place: &PagePath,
+        form: Form,
     ) -> Result<Entered<S>, Box<Response>> {
         let role = S::role(self, &session, place.path())?;
-        let is_stale = pass.is_stale(self.context.sso.tickets.now());
+        let is_stale = pass.is_stale(self.context.sso.replica.now());
         Ok(Entered {
-            pass: is_stale.then(|| self.new_pass(&session)).flatten(),
+            pass: is_stale
+                .then(|| self.new_pass(&session.id, &session.tgt.principal.id))
+                .flatten(),
             session,
             role,
             form,

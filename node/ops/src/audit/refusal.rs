@@ -157,6 +157,9 @@ reasons! {
         "The application is disabled, has expired, or is closed to such a request. Look at its accessStrategy.",
     AccessRefused = "access_refused":
         "The application does not admit this person. Compare with `castor accounts test NAME --service URL`.",
+    UnknownAttribute = "unknown_attribute":
+        "An access rule needs an attribute whose values were not all available at login. Let the user log in again; \
+         if that does not help, look at the cause in the details.",
     NoUserName = "no_user_name":
         "The person has no value for the attribute that the application takes as user name. Add the value.",
     NotFresh = "not_fresh":

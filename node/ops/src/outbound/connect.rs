@@ -109,10 +109,11 @@ async fn open(
 /// Asks the proxy for a tunnel.
 async fn tunnel(stream: &mut TcpStream, target: &Target) -> Result<(), CallError> {
     let refused = |says: &str| CallError::Proxy(target.host.clone(), says.to_owned());
+    let failed = |says: String| CallError::ProxyFailed(target.host.clone(), says);
     let place = target.authority();
     let ask = format!("CONNECT {place} HTTP/1.1\r\nHost: {place}\r\n\r\n");
     let sent = stream.write_all(ask.as_bytes()).await;
-    sent.map_err(|error| refused(&error.kind().to_string()))?;
+    sent.map_err(|error| failed(error.kind().to_string()))?;
     let mut answer = Vec::new();
     // Reads single bytes, because the data after the head belongs to TLS.
     while !answer.ends_with(b"\r\n\r\n") {
@@ -121,13 +122,14 @@ async fn tunnel(stream: &mut TcpStream, target: &Target) -> Result<(), CallError
         }
         match stream.read_u8().await {
             Ok(byte) => answer.push(byte),
-            Err(error) => return Err(refused(&error.kind().to_string())),
+            Err(error) => return Err(failed(error.kind().to_string())),
         }
     }
     let text = String::from_utf8_lossy(&answer);
     let status = text.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..5));
     match status.and_then(|status| status.parse::<u16>().ok()) {
         Some(200..=299) => Ok(()),
+        Some(status @ 500..) => Err(failed(format!("status {status}"))),
         Some(status) => Err(refused(&format!("status {status}"))),
         None => Err(refused("its answer is not HTTP")),
     }

@@ -21,9 +21,12 @@ pub enum CallError {
     /// The connection was refused or failed.
     #[error("cannot connect to {0}: {1}")]
     Connect(String, String),
-    /// The proxy refuses the connection.
+    /// The proxy refuses the connection, as with 403 or 407. That is a mistake in its settings or ours.
     #[error("the proxy refused {0}: {1}")]
     Proxy(String, String),
+    /// The proxy cannot reach the host, or fails itself.
+    #[error("the proxy refused {0}: {1}")]
+    ProxyFailed(String, String),
     /// The certificate is not trusted or belongs to another host, or TLS failed for another reason.
     #[error("TLS with {0}: {1}")]
     Tls(String, String),
@@ -48,7 +51,7 @@ impl CallError {
             Self::Name(_) => "no_address",
             Self::Private(_) => "private",
             Self::Connect(..) => "connect",
-            Self::Proxy(..) => "proxy",
+            Self::Proxy(..) | Self::ProxyFailed(..) => "proxy",
             Self::Tls(..) => "tls",
             Self::Timeout(_) => "timeout",
             Self::TooLarge(_) => "too_large",
@@ -67,7 +70,9 @@ impl CallError {
             Self::Timeout(_) => "timeout",
             Self::TooLarge(_) => "the answer is too large",
             Self::Connect(_, why) => return why.clone(),
-            Self::Proxy(_, why) => return format!("refused by the proxy: {why}"),
+            Self::Proxy(_, why) | Self::ProxyFailed(_, why) => {
+                return format!("refused by the proxy: {why}");
+            }
             Self::Tls(_, why) => return format!("TLS: {why}"),
             Self::Broken(_, why) => return format!("no answer: {why}"),
         };

@@ -40,6 +40,7 @@ use super::participation::{Participation, SessionFacts};
 use super::pattern::{Extent, Needles, Pattern, TooHard};
 use super::proxy::ProxyPolicy;
 use super::release::{AttributeRelease, Choice, Provider, Released, UsernameProvider};
+use super::rules::{Condition, Truth};
 use super::saml::SamlTerms;
 use castor_config::text::look_alike;
 use castor_config::types::SignInProtocol;
@@ -431,22 +432,45 @@ impl RegisteredService {
         }
     }
 
+    /// Whether the definition is in force, enabled and not expired.
+    pub fn is_active(&self, now: WallMs) -> bool {
+        self.standing == Standing::Good
+            && self.expires.is_none_or(|expires| now < expires)
+            && self.access.is_enabled()
+    }
+
     /// Whether the service may be used at all with such a request.
     pub fn is_open(&self, asking: &Asking<'_>) -> bool {
-        self.standing == Standing::Good
-            && self.expires.is_none_or(|expires| asking.now < expires)
-            && self.access.is_open(asking)
+        self.is_active(asking.now) && self.access.is_open(asking)
     }
 
     /// Whether a principal from this handler may use this service with such a request.
     pub fn access(&self, principal: &Principal, handler: &str, asking: &Asking<'_>) -> Access {
         if !self.is_open(asking) {
-            Access::Closed
-        } else if self.takes_sign_in(principal, handler) && self.access.admits(principal, asking) {
-            Access::Granted
-        } else {
-            Access::Refused
+            return Access::Closed;
         }
+        match self
+            .access
+            .admits(principal, asking)
+            .min(self.takes_sign_in(principal, handler).into())
+        {
+            Truth::True => Access::Granted,
+            Truth::Unknown if self.access.find_unknown(principal).is_some() => Access::Unknown,
+            Truth::Unknown | Truth::False => Access::Refused,
+        }
+    }
+
+    /// All conditions of its rules.
+    pub fn conditions(&self) -> impl Iterator<Item = Condition<'_>> {
+        let triggers = self.factors.trigger.iter().chain(&self.factors.bypass);
+        let others = self
+            .access
+            .conditions()
+            .into_iter()
+            .chain(self.participation.conditions());
+        triggers
+            .flat_map(|trigger| trigger.conditions())
+            .chain(others)
     }
 
     /// Whether an existing session is enough; otherwise the person must sign in again.

@@ -93,6 +93,16 @@ impl fmt::Debug for Pattern {
 }
 
 impl Pattern {
+    /// A text that is the same only for patterns that match the same texts.
+    pub(crate) fn fingerprint(&self) -> String {
+        format!(
+            "{}{}{}",
+            u8::from(self.extent == Extent::Full),
+            u8::from(self.ignore_case),
+            self.source
+        )
+    }
+
     /// Translates and compiles a Java pattern.
     ///
     /// # Errors

@@ -230,7 +230,7 @@ fn a_trial_without_metadata_admits_nobody_and_shows_no_name() {
 
 #[test]
 fn the_second_factor_is_no_attribute_of_a_category() {
-    let service = of("anonymous", "").with(crate::factors::CONTEXT, "mfa-gauth");
+    let service = of("anonymous", "").with(crate::authentication::FACTOR, "mfa-gauth");
     assert_eq!(service.names(), ANONYMOUS);
 }
 

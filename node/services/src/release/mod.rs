@@ -23,12 +23,11 @@ pub use provider::{CATEGORY, Condition, Provider};
 pub use username::{Encoding, PersistentId, UsernameCase, UsernameProvider, UsernameSource};
 
 use super::attributes::{self, Attributes};
-use super::factors::{self, is_hidden};
+use super::authentication::{Authentication, is_hidden};
 use super::key::EncryptingKey;
 use super::official::{is_same, official, plain};
 use super::oidc::ScopeClaims;
 use super::pattern::Pattern;
-use super::upstream;
 use provider::Ground;
 
 /// Names of the CAS protocol's own elements: an attribute with such a name would corrupt the answer for
@@ -433,7 +432,7 @@ impl AttributeRelease {
         let (mut released, mut decided) = (Attributes::new(), Vec::new());
         for policy in &self.policies {
             let mut available = own.clone();
-            available.retain(|(name, _)| !upstream::is_mark(name));
+            available.retain(|(name, _)| !is_hidden(name));
             for (name, values) in &released {
                 attributes::set(&mut available, name.clone(), values.clone());
             }
@@ -486,8 +485,7 @@ impl AttributeRelease {
             decisions.extend(decisions::foreign_scopes(&attributes, scopes));
         }
         if self.authentication {
-            let marks = factors::marks(&principal.attributes);
-            for (name, values) in marks.chain(upstream::facts(&principal.attributes)) {
+            for (name, values) in Authentication::of(principal).released() {
                 attributes::set(&mut attributes, name.clone(), values.clone());
             }
         }

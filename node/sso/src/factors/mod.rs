@@ -15,6 +15,7 @@
 //! | [`operators`] | what operators do: look, reset, import |
 //! | [`day_pass`] | the pass for a day |
 //! | [`tokens`] | the list of hardware tokens |
+//! | [`upstream_roles`] | operators whom the help desk may not act on |
 //! | [`without_quorum`] | codes and passkeys while the MFA quorum is lost |
 //! | [`metrics`], [`mails`] | what is counted; mails to people |
 
@@ -31,6 +32,7 @@ pub mod record;
 mod recovery;
 mod store;
 pub mod tokens;
+pub mod upstream_roles;
 pub mod without_quorum;
 
 use std::sync::Arc;

@@ -3,16 +3,19 @@
 use castor_proto::ticket::Principal;
 use zeroize::Zeroizing;
 
+use super::gate;
 use super::request::RequestContext;
 use castor_authn::credential::{CredentialError, PASSWORD_MAX};
 use castor_authn::throttle::Attempt;
-use castor_authn::{Credential, Decision, NewPassword, Notice, Rejection, Throttled, Weakness};
+use castor_authn::{
+    AccountDetails, Admitted, Credential, Decision, NewPassword, Notice, Rejection, Throttled,
+    Weakness,
+};
 use castor_ops::audit::{Action, Reason, Why};
-use castor_services::factors::without_marks;
 use castor_web::pages::AccountState;
 
 /// The result of a check of credentials.
-pub enum CredentialResult {
+pub(crate) enum CredentialResult {
     /// The credentials are right.
     Accepted {
         principal: Principal,
@@ -20,8 +23,6 @@ pub enum CredentialResult {
         handler: &'static str,
         /// A notice about the person's password.
         notice: Option<Notice>,
-        /// Whether an optional source of attributes did not answer, so that some may be missing.
-        is_incomplete: bool,
     },
     /// No handler accepts the credentials, or they are malformed.
     Rejected,
@@ -42,7 +43,7 @@ pub enum CredentialResult {
 
 impl RequestContext<'_> {
     /// Checks a user name and a password for the application `at`, and records the result.
-    pub async fn judge_credentials(
+    pub(crate) async fn judge_credentials(
         &self,
         username: &str,
         password: &str,
@@ -68,24 +69,35 @@ impl RequestContext<'_> {
         self.audit(Action::AuthenticationEventTriggered, None, "password");
         match self.sso.authn.authenticate(&credential).await {
             Decision::Accepted {
-                mut principal,
+                principal,
                 handler,
                 notice,
                 without,
+                identity,
             } => {
                 self.sso.throttle.learn(username);
-                principal.attributes = without_marks(principal.attributes);
                 attempt.accepted().await;
                 let mut what = format!("{handler}: accepted");
                 if !without.is_empty() {
-                    what.push_str(&format!(", without attributes of {}", without.join(", ")));
+                    let names: Vec<&str> = without.iter().map(|source| source.name).collect();
+                    what.push_str(&format!(", without attributes of {}", names.join(", ")));
                 }
                 self.audit(Action::AuthenticationSuccess, Some(&principal.id), what);
+                let details = AccountDetails {
+                    identity,
+                    ..AccountDetails::default()
+                };
+                let mut principal = gate::to_principal(Admitted {
+                    principal,
+                    details,
+                    handler,
+                    without,
+                });
+                gate::fit_into_session(self.sso, &mut principal);
                 CredentialResult::Accepted {
                     principal,
                     handler,
                     notice,
-                    is_incomplete: !without.is_empty(),
                 }
             }
             Decision::Rejected(rejection) => {

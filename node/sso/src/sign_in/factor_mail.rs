@@ -21,7 +21,7 @@ impl RequestContext<'_> {
     }
 
     /// The same after a code was judged, if the person has to know of it: a recovery code was used, or somebody guesses.
-    pub fn tell_of_code(
+    pub(super) fn tell_of_code(
         &self,
         (record, attributes): (&Record, &Attributes),
         (typed, shown): (&str, Shown),

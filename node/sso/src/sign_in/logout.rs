@@ -11,10 +11,12 @@ use castor_proto::ticket::TicketId;
 use http::{HeaderValue, StatusCode};
 
 use super::front_logout::Last;
+use super::gate::end_other_session;
 use super::request::{RequestContext, set_cookie};
 use crate::slo::{By, ForBrowser, FrontNotice, Reason, Receipt, SessionEnd};
 use castor_cluster::tickets::{Found, Retry, TicketError};
 use castor_ops::audit::Action;
+use castor_services::authentication::Authentication;
 use castor_web::cookies::{self, Presented};
 use castor_web::headers::Needs;
 use castor_web::pages::{ErrorKind, Page, ProviderSession, SignedOutPage, ToldByBrowser};
@@ -117,7 +119,7 @@ impl RequestContext<'_> {
         let found = self.sso.tickets.session(id).await;
         let is_unplaced = matches!(found, Found::Unplaced | Found::Undecided);
         let principal = match found {
-            Found::Live(session) => Some(session.tgt.principal),
+            Found::Live(session) | Found::Idle(session) => Some(session.tgt.principal),
             Found::Gone | Found::Unplaced | Found::Undecided => None,
         };
         let ended = self.sso.tickets.end_session(id).await?;
@@ -130,6 +132,13 @@ impl RequestContext<'_> {
                 }
             };
             self.audit(Action::TicketGrantingTicketDestroyed, who, what);
+        }
+        if let Some(login) = principal
+            .as_ref()
+            .map(Authentication::of)
+            .filter(|login| login.is_successor())
+        {
+            self.end_siblings(login.family(id.key())).await;
         }
         let partial = (ended.existed || is_unplaced) && ended.missing > 0;
         let end = SessionEnd {
@@ -160,8 +169,25 @@ impl RequestContext<'_> {
         Ok(outcome)
     }
 
+    /// Two tabs may have replaced one session at once. The browser has lost the cookie of one successor, which would keep
+    /// tokens alive after the logout.
+    async fn end_siblings(&self, family: String) {
+        for id in self.sso.tickets.sessions_with_aliases(&[family]) {
+            if let Found::Live(sibling) | Found::Idle(sibling) = self.sso.tickets.session(&id).await
+            {
+                end_other_session(
+                    self,
+                    *sibling,
+                    Reason::Logout,
+                    "ended with another session of its browser",
+                )
+                .await;
+            }
+        }
+    }
+
     /// The end of a session by this request, without its applications.
-    pub fn session_end(&self, id: &TicketId, reason: Reason) -> SessionEnd {
+    pub(super) fn session_end(&self, id: &TicketId, reason: Reason) -> SessionEnd {
         SessionEnd {
             key: id.key(),
             masked: id.masked(),

@@ -6,9 +6,7 @@
 //! | [`login`] | the login page: `GET` asks for credentials, `POST` accepts them |
 //! | `target` | what a protocol adds: finding the application, and the way there |
 //! | `credentials` | checks credentials |
-//! | `factor_policy` | decides who needs a second factor |
-//! | `sessions` | starts a session |
-//! | `service_ticket` | grants tickets within a session |
+//! | [`gate`] | creates sessions, and decides what they open |
 //! | `logout` | ends a session |
 //! | `refused_factor` | says why a second factor was refused |
 //! | `factor_mail` | tells people by mail what a request has done to their second factors |
@@ -18,18 +16,16 @@
 //! | [`assets`] | style sheets and pictures of the pages |
 
 pub mod assets;
-pub mod credentials;
+mod credentials;
 mod factor_mail;
-pub(crate) mod factor_policy;
 pub mod front_logout;
+pub mod gate;
 pub mod hand_back;
 pub mod institution;
 pub mod login;
 pub mod logout;
-pub mod refused_factor;
+mod refused_factor;
 pub mod request;
-pub mod service_ticket;
-pub mod sessions;
 pub mod sites;
 pub mod target;
 pub mod under_way;
@@ -46,7 +42,7 @@ use crate::factors::{Factors, tokens};
 use crate::slo::Slo;
 use castor_authn::{Chain, Throttle};
 use castor_cluster::documents::Documents;
-use castor_cluster::tickets::{OFFLINE_ACCESS, Tickets};
+use castor_cluster::tickets::{OFFLINE_ACCESS, Replica, Tickets};
 use castor_config::Live;
 use castor_config::clock::Rng;
 use castor_ops::audit::Audit;
@@ -90,8 +86,8 @@ pub struct Sso {
     pub upstreams: Upstreams,
     /// Slows down clients that guess passwords.
     pub throttle: Throttle,
-    /// Tickets.
-    pub tickets: Tickets,
+    /// Time, keys and transient state of the cluster.
+    pub replica: Replica,
     /// The audit record.
     pub audit: Audit,
     /// Calls to applications.
@@ -104,6 +100,8 @@ pub struct Sso {
     pub factors: Option<Factors>,
     /// What people allow applications to learn; absent where nothing keeps documents, so that they are asked each time.
     pub consents: Option<Consents>,
+    /// Private, so that no protocol can reach around the gate.
+    tickets: Tickets,
     protocols: Vec<Box<dyn Protocol>>,
     prefix: String,
     patient: Semaphore,
@@ -153,6 +151,7 @@ impl Sso {
             authn: parts.authn,
             upstreams: parts.upstreams,
             throttle: parts.throttle,
+            replica: Replica::clone(&parts.tickets),
             tickets: parts.tickets,
             audit: parts.audit,
             outbound: parts.outbound,
@@ -178,6 +177,7 @@ impl Sso {
             OTHER_GRANTS,
             POSTED_LOGOUT,
             OFFLINE_ACCESS,
+            gate::KNOWN_AS,
             consents::KNOWN_AS,
             consents::TELLS,
             login::upstream::KNOWN_AS,

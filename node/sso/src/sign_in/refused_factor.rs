@@ -72,7 +72,12 @@ pub(crate) fn reason(failure: FactorFailure) -> Reason {
 }
 
 /// The same for a code that a program has sent.
-pub fn reason_for_program(factors: &Factors, record: &Record, text: &str, shown: Shown) -> Reason {
+pub(crate) fn reason_for_program(
+    factors: &Factors,
+    record: &Record,
+    text: &str,
+    shown: Shown,
+) -> Reason {
     let typed = ShownFactor {
         text,
         factor: Factor::Code,

@@ -35,8 +35,8 @@ use castor_web::pages::{ErrorKind, Page};
 use castor_web::paths::{
     ASSETS, LOGIN, LOGIN_AT, OIDC_AUTHORIZE, OIDC_DEVICE, OIDC_DEVICE_AUTHORIZATION, OIDC_TOKEN,
     OIDC_USERINFO, P3_PROXY_VALIDATE, P3_SERVICE_VALIDATE, PROXY, PROXY_VALIDATE, REST_TICKETS,
-    SAML_ECP, SAML_POST_SLO, SAML_POST_SSO, SAML_SIMPLE_SIGN_SSO, SAML_VALIDATE, SERVICE_VALIDATE,
-    VALIDATE,
+    REST_USERS, SAML_ECP, SAML_POST_SLO, SAML_POST_SSO, SAML_SIMPLE_SIGN_SSO, SAML_VALIDATE,
+    SERVICE_VALIDATE, VALIDATE,
 };
 use castor_web::proof;
 
@@ -105,7 +105,7 @@ impl ClientInfo {
 fn program_of(prefix: &str, path: &str) -> Option<SignInProtocol> {
     match path.strip_prefix(prefix)? {
         SAML_ECP => Some(SignInProtocol::Ecp),
-        path if path.starts_with(REST_TICKETS) => Some(SignInProtocol::Rest),
+        path if path.starts_with(REST_TICKETS) || path == REST_USERS => Some(SignInProtocol::Rest),
         _ => None,
     }
 }
@@ -365,7 +365,10 @@ impl RequestContext<'_> {
     /// An error page with its usual status.
     pub fn error(&self, kind: ErrorKind) -> Response {
         let status = match kind {
-            ErrorKind::Service | ErrorKind::Access | ErrorKind::Sessions => StatusCode::FORBIDDEN,
+            ErrorKind::Service
+            | ErrorKind::Access
+            | ErrorKind::Attributes
+            | ErrorKind::Sessions => StatusCode::FORBIDDEN,
             ErrorKind::Request => StatusCode::BAD_REQUEST,
             ErrorKind::Busy | ErrorKind::Unready => StatusCode::SERVICE_UNAVAILABLE,
             // Every other node is full as well. With this status, a proxy neither asks another node nor marks this one

@@ -6,8 +6,6 @@
 
 use std::sync::Arc;
 
-use castor_proto::ticket::Principal;
-
 use crate::sign_in::request::RequestContext;
 use castor_config::Config;
 use castor_services::RegisteredService;
@@ -68,14 +66,7 @@ impl Entry {
         (begins && !has_dots(path)).then_some(place)
     }
 
-    /// Whether somebody has shown what this site asks of them.
-    pub fn is_satisfied(&self, context: &RequestContext<'_>, person: &Principal) -> bool {
-        let entry = self.definition(self.name, &mut Report::default());
-        let person = context.principal_for_request(person);
-        entry.is_some_and(|entry| context.missing_factors(Some(&entry), &person).is_empty())
-    }
-
-    fn definition(&self, name: &str, report: &mut Report) -> Option<RegisteredService> {
+    pub(super) fn definition(&self, name: &str, report: &mut Report) -> Option<RegisteredService> {
         let text = serde_json::json!({
             "@class": "org.apereo.cas.services.CasRegisteredService",
             "id": 0,

@@ -8,15 +8,14 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::{Principal, TicketId};
 
 use super::front_logout::LogoutHop;
+use super::gate::{Destination, IssuedTicket};
 use super::request::RequestContext;
-use super::service_ticket::Destination;
 use crate::consents::Disclosure;
-use castor_cluster::tickets::Session;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
+use castor_services::user_view::UserView;
 use castor_web::flow::FlowState;
 use castor_web::form::FormError;
 use castor_web::pages::ServiceInfo;
@@ -50,7 +49,7 @@ pub trait Protocol: Debug + Send + Sync {
 /// Takes a browser from the login page to an application.
 pub trait Onward: Debug + Send + Sync {
     /// Goes to the application with the ticket that was granted for it.
-    fn send(&self, context: &RequestContext<'_>, granted: &Granted<'_>) -> Response;
+    fn send(&self, context: &RequestContext<'_>, ticket: &IssuedTicket<'_>) -> Response;
 
     /// Goes back to the application without a ticket.
     fn send_back(&self, context: &RequestContext<'_>, why: NoTicket) -> Response;
@@ -60,8 +59,8 @@ pub trait Onward: Debug + Send + Sync {
     fn discloses(
         &self,
         _context: &RequestContext<'_>,
-        _person: &Principal,
-        _typed: WallMs,
+        _user: UserView<'_>,
+        _authenticated_at: WallMs,
     ) -> Option<Disclosure> {
         None
     }
@@ -110,13 +109,6 @@ pub struct Target {
     pub onward: Arc<dyn Onward>,
 }
 
-/// A ticket for an application, and its session.
-pub struct Granted<'a> {
-    pub target: &'a Target,
-    pub session: &'a Session,
-    pub ticket: &'a TicketId,
-}
-
 /// Why a login request is refused.
 #[derive(Debug)]
 pub enum LoginRefusal {
@@ -142,7 +134,7 @@ impl Target {
     pub fn destination(&self) -> Destination<'_> {
         Destination {
             address: &self.address,
-            registered: &self.registered,
+            service: &self.registered,
         }
     }
 }
@@ -152,6 +144,31 @@ impl RequestContext<'_> {
     pub fn name_of_noticed(&self, application: &str) -> Option<String> {
         let mut protocols = self.sso.protocols.iter();
         protocols.find_map(|protocol| protocol.name_of(self, application))
+    }
+
+    /// Checks that a service may be used at all with this request.
+    ///
+    /// # Errors
+    /// It may not. That is recorded.
+    pub fn check_open(
+        &self,
+        address: &str,
+        service: &RegisteredService,
+    ) -> Result<(), LoginRefusal> {
+        if service.is_open(&self.access_request()) {
+            return Ok(());
+        }
+        let why = Why::new(Reason::Closed, Some(address));
+        self.audit_refusal(
+            Action::ServiceAccessEnforcementTriggered,
+            None,
+            format!("closed: {address}"),
+            why,
+        );
+        let instead = service.access.unauthorized_redirect_url();
+        Err(instead.map_or(LoginRefusal::Service, |url| {
+            LoginRefusal::Elsewhere(url.to_owned())
+        }))
     }
 
     /// Records that no definition covers an application.

@@ -33,6 +33,7 @@ use castor_config::clock;
 use castor_config::{Config, Live};
 use castor_ops::audit::Audit;
 use castor_ops::outbound::{Outbound, Posted, Reach, Target};
+use castor_services::user_view::UserView;
 use castor_services::{RegisteredService, Registry};
 
 pub use metrics::SloMetrics;
@@ -159,7 +160,6 @@ pub enum NoLetter {
 }
 
 /// The session and the application that a letter is about.
-#[derive(Debug)]
 pub struct ApplicationVisit<'a> {
     /// The application.
     pub service: &'a Arc<RegisteredService>,
@@ -167,8 +167,8 @@ pub struct ApplicationVisit<'a> {
     pub used: &'a ServiceUse,
     /// The key of the session in the replicas.
     pub session: &'a TicketKey,
-    /// The person.
-    pub principal: &'a Principal,
+    /// The name of the user there.
+    pub user: UserView<'a>,
     /// The id for the request.
     pub id: String,
     /// The date and time.
@@ -295,7 +295,7 @@ impl Shared {
                 service,
                 used,
                 session: &end.key,
-                principal: principal.ok_or_else(unknown)?,
+                user: UserView::name_only(service, principal.ok_or_else(unknown)?),
                 id: tickets.logout_request_id(&end.key, &used.ticket),
                 now: clock::timestamp(tickets.date_now()),
             };

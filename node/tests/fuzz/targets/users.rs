@@ -1,9 +1,9 @@
 //! The users file: names, hashes, attributes.
 
 use castor_authn::Credential;
-use castor_authn::attributes::ATTRIBUTES_MAX;
 use castor_authn::file::{Users, UsersError};
 use castor_authn::password::{LANES_MAX, MEMORY_KIB_MAX, PASSES_MAX};
+use castor_config::SESSION_ATTRIBUTES_MAX;
 use castor_config::clock::Rng;
 
 /// The text of a users file.
@@ -45,6 +45,6 @@ fn taken(users: &Users) {
             assert!(!name.is_empty());
             name.len() + values.iter().map(String::len).sum::<usize>()
         });
-        assert!(sizes.sum::<usize>() <= ATTRIBUTES_MAX);
+        assert!(sizes.sum::<usize>() <= SESSION_ATTRIBUTES_MAX);
     }
 }

@@ -2,7 +2,6 @@
 
 use castor_cluster::tickets::SessionStart;
 use castor_proto::ticket::Principal;
-use castor_services::factors::DAY_PASS;
 use castor_sso::factors::day_pass::DAY_MS;
 use serde_json::Value;
 
@@ -108,7 +107,7 @@ async fn it_ends_when_the_help_desk_says_so_and_needs_a_factor() {
         earlier: None,
         principal: Principal {
             id: CASUSER.0.to_owned(),
-            attributes: vec![(DAY_PASS.to_owned(), vec!["1".to_owned()])],
+            attributes: vec![("castorDayPass".to_owned(), vec!["1".to_owned()])],
         },
         handler: "test",
         remember_me: false,

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use castor_proto::ticket::Principal;
+use castor_services::authentication::{AuthenticationMut, FactorProof};
 use castor_services::contexts::CONTEXTS;
-use castor_services::factors::{note, note_passkey};
 use castor_sso::factors::Record;
 use serde_json::{Value, json};
 
@@ -290,10 +290,13 @@ fn applications_learn_what_is_true_of_a_passkey() {
         id: "doe".to_owned(),
         attributes: vec![],
     };
-    note_passkey(&mut person);
+    AuthenticationMut::of(&mut person).set_passkey();
     // A further factor, or a browser that is remembered for one, takes nothing away.
-    for (factor, is_remembered) in [("mfa-webauthn", false), ("mfa-gauth", true)] {
-        note(&mut person, factor, is_remembered);
+    for (factor, proof) in [
+        ("mfa-webauthn", FactorProof::Presented),
+        ("mfa-gauth", FactorProof::TrustedBrowser),
+    ] {
+        AuthenticationMut::of(&mut person).set_factor(factor, proof);
         let untrue = CONTEXTS.iter().filter(|one| !one.is_true_of(&person));
         let untrue = untrue.filter_map(|one| one.class.rsplit(':').next());
         assert_eq!(Vec::from_iter(untrue), ["TimeSyncToken", "Password"]);

@@ -112,6 +112,7 @@ pub(super) fn client_keys() -> Vec<PrivateJwk> {
 
 pub(super) fn definitions() -> Vec<&'static str> {
     let public = client_keys().into_iter().map(|key| Jwk {
+        issuer: None,
         kid: Some(key.kid),
         key: key.key.public().clone(),
     });

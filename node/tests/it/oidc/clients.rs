@@ -107,6 +107,7 @@ async fn a_signed_assertion_is_good_once() {
     let good = assertion(&stage, "1", ISSUER);
     let own = client_keys().remove(0);
     let own = Jwk {
+        issuer: None,
         kid: Some(own.kid),
         key: own.key.public().clone(),
     };

@@ -271,6 +271,7 @@ pub(crate) fn discovery(url: &str, name: &str) -> Value {
 
 fn publish(script: &Mutex<Script>, url: &str, name: &str) {
     let public = |key: &PrivateJwk| Jwk {
+        issuer: None,
         kid: Some(key.kid.clone()),
         key: key.key.public().clone(),
     };

@@ -216,6 +216,8 @@ pub enum ErrorKind {
     Service,
     /// The person may not use the application.
     Access,
+    /// An access rule needs an attribute that the session lacks.
+    Attributes,
     /// The request is malformed.
     Request,
     /// Too many sign-ins are running.
@@ -233,9 +235,10 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Service,
         Self::Access,
+        Self::Attributes,
         Self::Request,
         Self::Busy,
         Self::Full,
@@ -249,6 +252,7 @@ impl ErrorKind {
         match self {
             Self::Service => "service",
             Self::Access => "access",
+            Self::Attributes => "attributes",
             Self::Request => "request",
             Self::Busy => "busy",
             Self::Full => "full",

@@ -15,7 +15,7 @@ use castor_api::sessions::{Ended as Answer, Session as Shown, Sessions, Visited}
 use castor_cluster::tickets::Offline;
 use castor_config::clock;
 use castor_ops::audit::{self, Action};
-use castor_services::upstream;
+use castor_services::authentication::{Authentication, is_hidden};
 
 pub(in crate::admin) async fn list(
     State(admin): State<Admin>,
@@ -115,7 +115,9 @@ fn shown<S>(session: &Session, handle: &Handle, services: S) -> Shown<S> {
         remember_me: session.tgt.remember_me,
         services,
         offline: Offline::of(&session.body.fields).map(|offline| offline.application),
-        provider: upstream::provider(&session.tgt.principal).map(str::to_owned),
+        provider: Authentication::of(&session.tgt.principal)
+            .provider()
+            .map(str::to_owned),
         handler: None,
         attributes: None,
     }
@@ -128,7 +130,7 @@ fn details(session: &Session, handle: &Handle) -> Shown<Vec<Visited>> {
         last_ticket: clock::stamp(handle.date(visited.stamp)),
     });
     let attributes = session.tgt.principal.attributes.iter();
-    let attributes = attributes.filter(|(name, _)| !upstream::is_mark(name));
+    let attributes = attributes.filter(|(name, _)| !is_hidden(name));
     Shown {
         handler: Some(session.tgt.handler.clone()),
         attributes: Some(attributes.map(|(name, _)| name.clone()).collect()),

@@ -4,6 +4,7 @@
 //! ([`castor_replication::driver::Board`]). So one node can tell of all, and none has to be asked over the network. There is no
 //! secret and no personal data in a note. This file collects; [`castor_api::doctor`] judges.
 
+mod accounts;
 mod alike;
 mod duo;
 
@@ -493,6 +494,8 @@ impl Admin {
             oidc_provider: self.oidc_provider(),
             in_federation: self.is_in_federation(),
             without_duo: self.without_duo(),
+            unchecked_directories: accounts::unchecked_directories(&self.config.load()),
+            unchecked_providers: accounts::unchecked_providers(&self.config.load()),
             duo_failure,
             upstreams,
             ..picture

@@ -83,7 +83,7 @@ pub(super) fn document(version: &Version) -> Json {
 impl SignedInRequest {
     /// The date, for metadata that ends.
     pub(super) fn today(&self) -> Timestamp {
-        clock::timestamp(self.site.sso.tickets.date_now())
+        clock::timestamp(self.site.sso.replica.date_now())
     }
 
     /// The versions of a stored definition, the latest last.
@@ -114,7 +114,7 @@ impl SignedInRequest {
 impl Draft {
     /// A new definition.
     pub(super) async fn new(request: &SignedInRequest) -> Self {
-        let key = request.site.sso.tickets.date_now().to_string();
+        let key = request.site.sso.replica.date_now().to_string();
         let began = Began::of(&request.query);
         let base = begun(request, &key, &began).await;
         Self {
@@ -311,7 +311,7 @@ pub(super) fn attributes(request: &SignedInRequest, chosen: &[String]) -> Vec<St
     let config = request.site.sso.config.load();
     let own = request.session.tgt.principal.attributes.iter();
     let own = own.map(|(name, _)| name.clone());
-    let own = own.filter(|name| !castor_services::upstream::is_mark(name));
+    let own = own.filter(|name| !castor_services::authentication::is_hidden(name));
     let upstreams = config.authn.upstream.0.iter();
     let own = own.chain(upstreams.flat_map(|one| one.attributes.values().cloned()));
     let directories = config.authn.ldap.0.iter();

@@ -99,7 +99,7 @@ impl Trial {
         if !self.address.is_empty() && self.address.parse::<IpAddr>().is_err() {
             return self.with(context! { why => "address" });
         }
-        let now = request.site.sso.tickets.date_now();
+        let now = request.site.sso.replica.date_now();
         let names = names(&request.site.sso.config.load().oidc);
         if protocol == Protocol::Saml {
             let (user, entity_id) = (self.look_up(request, url).await, url.to_owned());

@@ -60,6 +60,10 @@ pub(super) fn read(
         issuer: fields.web_url("idTokenIssuer"),
         key_file,
     };
+    if terms.scopes.is_empty() && terms.grants.contains(&Grant::RefreshToken) {
+        let says = "is empty, so refresh tokens end with the SSO session. To permit `offline_access`, list it with the other scopes";
+        fields.warn_at("scopes", says);
+    }
     others::read(fields);
     terms
 }

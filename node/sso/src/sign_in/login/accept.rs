@@ -267,10 +267,8 @@ impl RequestContext<'_> {
                 principal,
                 handler,
                 notice,
-                is_incomplete,
             } => {
                 let known = Authenticated {
-                    is_incomplete,
                     told: notice.map(PageBefore::Password),
                     ..Authenticated::new(principal, handler, wishes)
                 };

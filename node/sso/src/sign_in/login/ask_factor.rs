@@ -10,16 +10,17 @@ use super::LoginRequest;
 use super::attempt::{Half, attempt_cookie, digest};
 use super::duo::Waiting;
 use super::let_in::{Authenticated, PageBefore, Wishes};
+use crate::factors::Record;
 use crate::factors::kinds::{self, Asking};
 use crate::factors::metrics::Met;
 use crate::factors::record::FRESH_MS;
-use crate::factors::{Record, Whose};
+use crate::sign_in::gate::factor_time;
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_cluster::tickets::Session;
 use castor_config::words::hexadecimal;
 use castor_ops::audit::{Action, Reason, Why};
-use castor_services::factors::{Factor, note};
-use castor_services::upstream;
+use castor_services::authentication::{AuthenticationMut, FactorProof, authenticated_at};
+use castor_services::factors::Factor;
 use castor_web::client_ip;
 use castor_web::cookies;
 use castor_web::headers::Needs;
@@ -43,22 +44,13 @@ impl RequestContext<'_> {
         asked: &LoginRequest,
         mut known: Authenticated,
     ) -> Result<Authenticated, Box<Response>> {
-        self.let_off(&mut known.principal);
+        self.mark_exemption(&mut known.principal);
         let target = asked.target.as_ref();
         let registered = target.map(|target| &*target.registered);
         // They may have another name than when they set up their factor.
-        let whose = self.whose(&known.principal.id, known.handler).await;
-        let mut wanted = self.demanded(registered, &known.principal, whose);
+        let whose = self.whose(&known.principal, known.handler).await;
+        let wanted = self.demanded(registered, &known.principal, whose);
         let who = known.principal.id.as_str();
-        let has_own = whose == Whose::Own && self.is_guarded(who);
-        if wanted.is_empty() && known.is_incomplete {
-            // *Security*: a rule may look at an attribute that is missing just now.
-            if has_own {
-                wanted = Factor::OWN.to_vec();
-            } else if self.is_duo_demanded_by_attribute() {
-                wanted = vec![Factor::Duo];
-            }
-        }
         if wanted.is_empty() {
             let soon = self.days_left(&known.principal).map(|days| {
                 let can_set_up = self.may_set_up();
@@ -73,7 +65,8 @@ impl RequestContext<'_> {
         if policy.is_none_or(|policy| !policy.no_remembered)
             && let Some(factor) = self.remembered(&record, &wanted)
         {
-            note(&mut known.principal, &factor, true);
+            AuthenticationMut::of(&mut known.principal)
+                .set_factor(&factor, FactorProof::TrustedBrowser);
             self.count(Met::Remembered);
             return Ok(known);
         }
@@ -95,7 +88,7 @@ impl RequestContext<'_> {
         let Some(known) = session.and_then(|session| self.known_by(&session)) else {
             return self.form(asked, None, "");
         };
-        let whose = self.whose(&known.principal.id, known.handler).await;
+        let whose = self.whose(&known.principal, known.handler).await;
         if let Err(refusal) = self.own(asked, &known.principal.id, whose) {
             return *refusal;
         }
@@ -116,18 +109,20 @@ impl RequestContext<'_> {
             .sso
             .tickets
             .now()
-            .saturating_sub(upstream::proved_at(tgt));
+            .saturating_sub(authenticated_at(tgt).unwrap_or(0));
         if age > FRESH_MS && !self.has_duo() && !self.is_guarded(&tgt.principal.id) {
             return None;
         }
+        let mut principal = self.principal_for_request(&tgt.principal).into_owned();
+        AuthenticationMut::of(&mut principal).set_factor_time(factor_time(session));
         Some(Authenticated {
-            principal: self.principal_for_request(&tgt.principal).into_owned(),
+            principal,
             handler: self.sso.authn.handler(&tgt.handler)?,
             wishes: Wishes {
                 remember_me: tgt.remember_me,
                 warn: cookies::warns(self.headers),
             },
-            is_incomplete: false,
+            is_account_checked: false,
             earlier: Some(session.handed_on()),
             told: None,
         })
@@ -172,8 +167,10 @@ impl RequestContext<'_> {
             pass: None,
             steps_up: known.earlier.is_some(),
             at_duo: None,
+            deadline: None,
             is_sealed: false,
         };
+        half.deadline = Some(self.sso.tickets.now() + half.life_ms(record));
         if half.wants(Factor::Duo) && !record.can_meet(&wanted) {
             self.count(Met::Asked);
             let waiting = Waiting {

@@ -71,6 +71,9 @@ pub(super) struct Half {
     /// The browser was sent to Duo.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) at_duo: Option<AtDuo>,
+    /// The ticket time at which the login must be complete. No answer extends it. Release 0.2 does not set it.
+    #[serde(default)]
+    pub(super) deadline: Option<WallMs>,
     /// The page carries it.
     #[serde(skip)]
     pub(super) is_sealed: bool,
@@ -94,6 +97,16 @@ impl Half {
             id: self.who.clone(),
             attributes: self.attributes.clone(),
         }
+    }
+
+    /// How long the user has for all pages of this attempt.
+    pub(super) fn life_ms(&self, record: &Record) -> u64 {
+        let life = match record.can_meet(&self.factors()) {
+            false if record.pass.is_some() || !self.wants(Factor::Duo) => SETUP_LIFE,
+            _ if self.wants(Factor::Duo) => DUO_LIFE,
+            _ => LIFE,
+        };
+        life.as_secs() * 1000
     }
 
     /// The factors of which any is enough.
@@ -145,11 +158,10 @@ impl RequestContext<'_> {
             let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, context, nonce, &plain);
             return Ok(sealed.map_err(|_| TicketError::TooLarge)?.to_text());
         }
-        let life = match &half.setup {
-            Some(_) => SETUP_LIFE,
-            None if half.at_duo.is_some() => DUO_LIFE,
-            None => LIFE,
-        };
+        // Not zero, so that the next answer finds out that it is too late.
+        let life = half.deadline.map_or(LIFE, |deadline| {
+            Duration::from_millis(deadline.saturating_sub(tickets.now()).max(1_000))
+        });
         let state = Tst {
             subject: "second factor".to_owned(),
             properties: vec![("attempt".to_owned(), text)],
@@ -167,7 +179,15 @@ impl RequestContext<'_> {
             }
             Err(_) => self.opened(sent),
         };
-        Ok(half.and_then(|half| {
+        let now = self.sso.tickets.now();
+        Ok(half.and_then(|mut half| {
+            if *half
+                .deadline
+                .get_or_insert(now + SETUP_LIFE.as_secs() * 1000)
+                <= now
+            {
+                return None;
+            }
             let mut sent = cookies::values(self.headers, ATTEMPT_COOKIE);
             let browser = sent.find(|value| digest(value) == half.browser)?;
             Some((browser.to_owned(), half))

@@ -11,6 +11,8 @@ use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::Target;
 use castor_authn::Identity;
 use castor_ops::audit::Action;
+use castor_services::authentication::Authentication;
+use castor_services::user_view::UserView;
 
 /// How long a sign-in waits for a directory or a disk, neither of which it needs.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -27,11 +29,14 @@ impl RequestContext<'_> {
         if !self.sso.tickets.is_read_by_all(KNOWN_AS) {
             return None;
         }
-        let disclosed = target.onward.discloses(self, person, typed)?;
+        let disclosed =
+            target
+                .onward
+                .discloses(self, UserView::new(&target.registered, person), typed)?;
         let is_allowed = match &self.sso.consents {
             Some(consents) if !disclosed.asks_again => {
                 let identity = async {
-                    let found = timeout(PATIENCE, self.sso.authn.identify(&person.id)).await;
+                    let found = timeout(PATIENCE, self.identify(person)).await;
                     found.unwrap_or(Identity::Untold)
                 };
                 consents.cover(&person.id, &disclosed, identity).await
@@ -43,7 +48,8 @@ impl RequestContext<'_> {
 
     /// Remembers what the person allows. If that fails, they are asked again another time. Whether it takes long or not, the
     /// answer counts for this sign-in.
-    pub(super) async fn allow(&self, person: &str, disclosed: &Disclosure) {
+    pub(super) async fn allow(&self, user: &Principal, disclosed: &Disclosure) {
+        let person = user.id.as_str();
         let names = disclosed.attributes.iter().map(|(name, _)| name.as_str());
         let names = names.collect::<Vec<_>>().join(", ");
         let (action, application) = match noticed(&disclosed.application) {
@@ -56,8 +62,12 @@ impl RequestContext<'_> {
         };
         let allowed = disclosed.allowed(self.sso.tickets.date_now());
         let (person, authn) = (person.to_owned(), self.sso.authn.clone());
+        let id = Authentication::of(user).account_id().map(str::to_owned);
         let storing = tokio::spawn(async move {
-            let identity = authn.identify(&person).await;
+            let identity = match id {
+                Some(id) => Identity::Id(id),
+                None => authn.identify(&person).await,
+            };
             if let Err(error) = consents.allow(&person, &identity, allowed).await {
                 tracing::warn!(%error, "a consent or a notice was not stored, so the person will see the page again");
             }

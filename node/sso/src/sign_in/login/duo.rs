@@ -16,7 +16,8 @@ use crate::sign_in::refused_factor;
 use crate::sign_in::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
 use castor_cluster::tickets::Earlier;
 use castor_ops::audit::{self, Action, Why};
-use castor_services::duo::{DuoPolicy, FailureMode, excuse, note_shown};
+use castor_services::authentication::AuthenticationMut;
+use castor_services::duo::{DuoPolicy, FailureMode};
 use castor_services::factors::Factor;
 use castor_services::{RegisteredService, attributes};
 use castor_web::flow::FlowState;
@@ -185,7 +186,7 @@ impl RequestContext<'_> {
         let what = format!("{} as {}: {how}", Factor::Duo.id(), at_duo.user);
         self.audit(Action::SecondFactorShown, Some(&waiting.half.who), what);
         self.count_duo(DuoOutcome::Allowed);
-        note_shown(&mut known.principal, &config.factors.duo);
+        AuthenticationMut::of(&mut known.principal).set_duo(&config.factors.duo);
         self.let_in(&asked, known).await
     }
 
@@ -208,7 +209,7 @@ impl RequestContext<'_> {
 
     /// Whether somebody may go on with the password alone while Duo is down.
     ///
-    /// *Security*: not who has a factor that counts here, nor who is asked only because attributes are missing. The attempt may be
+    /// *Security*: not a user who has a factor that counts here. The attempt may be
     /// one for another application, and anybody can narrow a demand to Duo with `authn_method`, so neither is believed.
     fn is_excusable(&self, waiting: &Waiting<'_>) -> bool {
         let registered = waiting.asked.definition_in_force();
@@ -227,7 +228,7 @@ impl RequestContext<'_> {
         };
         let principal = &mut known.principal;
         if let Some(registered) = asked.definition_in_force() {
-            excuse(principal, registered.id, self.sso.tickets.now());
+            AuthenticationMut::of(principal).add_duo_waiver(registered.id, self.sso.tickets.now());
         }
         let what = format!(
             "without Duo for {}: {error}",

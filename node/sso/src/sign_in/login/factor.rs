@@ -12,11 +12,15 @@ use super::duo::Waiting;
 use super::let_in::{Authenticated, PageBefore, Wishes};
 use crate::factors::kinds::{self, Answer, Asking};
 use crate::factors::{Factors, Record, Shown};
+use crate::sign_in::gate::accepts_session;
 use crate::sign_in::refused_factor::{self, ShownFactor};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_cluster::tickets::Earlier;
 use castor_ops::audit::{Action, Why};
-use castor_services::factors::{BY_DAY_PASS, Factor, is_shown, note, note_day_pass};
+use castor_services::authentication::{
+    Authentication, AuthenticationMut, FactorProof, is_same_user,
+};
+use castor_services::factors::{BY_DAY_PASS, Factor};
 use castor_web::pages::{ErrorKind, FactorField, FactorNotice, Failure};
 use castor_web::paths::ACCOUNT;
 
@@ -158,9 +162,9 @@ impl RequestContext<'_> {
         session.is_some_and(|session| {
             let person = &session.tgt.principal;
             !asked.flow.renew
-                && person.id == half.who
-                && is_shown(person)
-                && registered.is_none_or(|registered| self.is_enough(&session, registered))
+                && is_same_user(person, &half.principal())
+                && Authentication::of(person).has_verified_factor()
+                && registered.is_none_or(|registered| accepts_session(self, &session, registered))
                 && self
                     .missing_factors(registered, &self.principal_for_request(person))
                     .is_empty()
@@ -184,8 +188,10 @@ impl RequestContext<'_> {
         }
         let session = self.live_session().await?;
         let target = asked.target.as_ref();
-        let is_enough = target.is_none_or(|target| self.is_enough(&session, &target.registered));
-        (is_enough && session.tgt.principal.id == half.who).then(|| session.handed_on())
+        let is_enough =
+            target.is_none_or(|target| accepts_session(self, &session, &target.registered));
+        (is_enough && is_same_user(&session.tgt.principal, &half.principal()))
+            .then(|| session.handed_on())
     }
 
     async fn judge_factor(
@@ -259,6 +265,7 @@ impl RequestContext<'_> {
         };
         let handler = self.sso.authn.handler(&half.handler)?;
         Some(Authenticated {
+            is_account_checked: false,
             earlier,
             ..Authenticated::new(half.principal(), handler, wishes)
         })
@@ -274,10 +281,13 @@ impl RequestContext<'_> {
             Some(_) => BY_DAY_PASS,
         };
         self.audit(Action::SecondFactorShown, Some(&half.who), shown);
-        match right.lent_until {
-            None => note(&mut known.principal, right.factor.id(), false),
-            Some(end) => note_day_pass(&mut known.principal, right.factor.id(), end),
-        }
+        let proof =
+            right
+                .lent_until
+                .map_or(FactorProof::Presented, |until| FactorProof::BypassCode {
+                    until,
+                });
+        AuthenticationMut::of(&mut known.principal).set_factor(right.factor.id(), proof);
         known.told = right.told;
         let mut response = self.let_in(asked, known).await;
         if half.setup.is_some() {

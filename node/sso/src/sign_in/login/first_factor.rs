@@ -54,7 +54,7 @@ impl RequestContext<'_> {
             .collect();
         let key = factors.recovery_key(who);
         let hashes: Vec<_> = codes.iter().map(|code| code.hash(&key)).collect();
-        let identity = self.sso.authn.identify(who).await;
+        let identity = self.identify(&half.principal()).await;
         let change = |record: &mut Record| {
             // The last attempt may have been stored although it could not say so.
             let is_done = !hashes.is_empty() && record.recovery == hashes;

@@ -1,79 +1,77 @@
-//! Grants a ticket for the application and sends the browser there.
+//! Issues a ticket for the service, and sends the browser there.
 
 use axum::response::Response;
 use castor_proto::ticket::TicketId;
 
 use super::LoginRequest;
+use crate::sign_in::credentials::state_of;
+use crate::sign_in::gate::{Denial, ServiceTicketRequest, issue_service_ticket, take_first_ticket};
 use crate::sign_in::request::{RequestContext, set_cookie};
-use crate::sign_in::service_ticket::{NotGranted, ServiceTicketRequest};
-use crate::sign_in::target::{Granted, NoTicket, Target};
+use crate::sign_in::target::{NoTicket, Target};
 use castor_cluster::tickets::{Session, TicketError};
-use castor_web::pages::ErrorKind;
-
-fn wish<'a>(
-    target: &'a Target,
-    session: &'a Session,
-    from_new_login: bool,
-) -> ServiceTicketRequest<'a> {
-    ServiceTicketRequest {
-        to: target.destination(),
-        session,
-        from_new_login,
-    }
-}
+use castor_web::pages::{ErrorKind, Failure};
 
 impl RequestContext<'_> {
-    /// Goes on to the application with an existing session. If the session ends meanwhile, the user has to sign in
-    /// again; with `gateway` the browser goes on without a ticket.
+    /// Goes on to the service with an existing session. If the session ends meanwhile, the user has to log in again; with
+    /// `gateway` the browser goes on without a ticket.
     pub(super) async fn grant_by_session(
         &self,
         asked: &LoginRequest,
         target: &Target,
         session: &Session,
     ) -> Response {
-        let is_new = self.is_new_login(session, target);
-        match self.grant(&wish(target, session, is_new)).await {
-            Ok(ticket) => {
-                let mut response = self.send(target, session, &ticket);
-                set_cookie(&mut response, self.forget_new_login());
-                response
-            }
-            Err(NotGranted::Access) if asked.gateway => {
-                target.onward.send_back(self, NoTicket::Access)
-            }
-            Err(NotGranted::Access) => self.no_access(target),
-            Err(NotGranted::Ticket(TicketError::SessionEnded)) => {
-                let mut response = self.without_session(asked).await;
-                set_cookie(&mut response, self.sso.cookies().remove());
-                response
-            }
-            Err(NotGranted::Ticket(error)) => self.ticket_error(error),
-        }
+        let request = ServiceTicketRequest {
+            to: target.destination(),
+            session,
+            from_new_login: self.is_new_login(session, target),
+        };
+        let (mut response, cookie) = match issue_service_ticket(self, request).await {
+            Ok(ticket) => (target.onward.send(self, &ticket), self.forget_new_login()),
+            Err(Denial::Cluster(TicketError::SessionEnded)) => (
+                self.without_session(asked).await,
+                self.sso.cookies().remove(),
+            ),
+            Err(Denial::Cluster(error)) => return self.ticket_error(error),
+            Err(_) if asked.gateway => return target.onward.send_back(self, NoTicket::Access),
+            Err(denial) => return self.deny(asked, &denial),
+        };
+        set_cookie(&mut response, cookie);
+        response
     }
 
-    /// Goes on to the application after a sign-in, with the ticket that was created together with the session, if there
-    /// is one. `from_new_login` says whether the password was typed for it.
+    /// Goes on to the service after a login. `first` is the ticket that was created together with the session.
     pub(super) async fn grant_by_login(
         &self,
+        asked: &LoginRequest,
         target: &Target,
-        session: &Session,
-        (ticket, from_new_login): (Option<Result<TicketId, NotGranted>>, bool),
+        request: ServiceTicketRequest<'_>,
+        first: Option<Result<TicketId, TicketError>>,
     ) -> Response {
-        let granted = match ticket {
-            Some(granted) => granted,
-            None => self.grant(&wish(target, session, from_new_login)).await,
+        let issued = match first {
+            Some(issued) => take_first_ticket(self, request.session, request.to, issued),
+            None => issue_service_ticket(self, request).await,
         };
-        match granted {
-            Ok(ticket) => self.send(target, session, &ticket),
-            Err(NotGranted::Access) => self.no_access(target),
-            Err(NotGranted::Ticket(error)) => self.ticket_error(error),
+        match issued {
+            Ok(ticket) => target.onward.send(self, &ticket),
+            Err(denial) => self.deny(asked, &denial),
         }
     }
 
-    fn no_access(&self, target: &Target) -> Response {
-        match target.registered.access.unauthorized_redirect_url() {
-            Some(url) => self.redirect(url),
-            None => self.error(ErrorKind::Access),
+    /// The page for a denial of the gate.
+    pub(super) fn deny(&self, asked: &LoginRequest, denial: &Denial) -> Response {
+        let instead = asked
+            .target
+            .as_ref()
+            .and_then(|target| target.registered.access.unauthorized_redirect_url());
+        match (denial, instead) {
+            (Denial::Cluster(error), _) => self.ticket_error(*error),
+            (Denial::SourceDown, _) => self.error(ErrorKind::Busy),
+            (Denial::AccountEnded(rejection), _) => {
+                self.form(asked, Some(Failure::Account(state_of(*rejection))), "")
+            }
+            (Denial::UnknownAttribute { .. }, _) => self.error(ErrorKind::Attributes),
+            (_, Some(url)) => self.redirect(url),
+            (_, None) => self.error(ErrorKind::Access),
         }
     }
 
@@ -85,14 +83,5 @@ impl RequestContext<'_> {
             TicketError::NotNow | TicketError::SessionEnded => ErrorKind::Unready,
             TicketError::TooLarge | TicketError::Field(_) => ErrorKind::Failed,
         })
-    }
-
-    fn send(&self, target: &Target, session: &Session, ticket: &TicketId) -> Response {
-        let granted = Granted {
-            target,
-            session,
-            ticket,
-        };
-        target.onward.send(self, &granted)
     }
 }

@@ -7,16 +7,17 @@ use http::StatusCode;
 
 use super::LoginRequest;
 use crate::factors::record::FRESH_MS;
+use crate::sign_in::gate::{
+    self, CreatedSession, Denial, Destination, NewSession, ServiceTicketRequest, accepts_session,
+    create_session,
+};
 use crate::sign_in::request::{RequestContext, set_cookie};
-use crate::sign_in::service_ticket::Destination;
-use crate::sign_in::sessions::Begun;
 use crate::sign_in::target::Target;
 use crate::slo::{Reason, SessionEnd};
 use castor_authn::Notice;
-use castor_cluster::tickets::{Earlier, Found, Session, SessionStart, TicketError, keep_begin};
+use castor_cluster::tickets::{Earlier, Found, Session, keep_begin};
 use castor_ops::audit::Action;
-use castor_services::factors::is_shown;
-use castor_services::upstream;
+use castor_services::authentication::{Authentication, AuthenticationMut, is_same_user};
 use castor_web::cookies::Presented;
 use castor_web::headers::Needs;
 use castor_web::pages::{
@@ -37,8 +38,8 @@ pub(super) struct Authenticated {
     /// The handler that accepted the password.
     pub(super) handler: &'static str,
     pub(super) wishes: Wishes,
-    /// Whether some of the attributes may be missing.
-    pub(super) is_incomplete: bool,
+    /// Whether this very request has asked the source of the account.
+    pub(super) is_account_checked: bool,
     /// The session for which the password was typed, if a second factor is added to it.
     pub(super) earlier: Option<Earlier>,
     /// What to say before the browser goes on.
@@ -46,13 +47,13 @@ pub(super) struct Authenticated {
 }
 
 impl Authenticated {
-    /// Somebody about whom nothing else is to be said.
+    /// A user whose source has accepted them in this request.
     pub(super) fn new(principal: Principal, handler: &'static str, wishes: Wishes) -> Self {
         Self {
             principal,
             handler,
             wishes,
-            is_incomplete: false,
+            is_account_checked: true,
             earlier: None,
             told: None,
         }
@@ -77,27 +78,28 @@ impl RequestContext<'_> {
             principal,
             handler,
             wishes,
+            is_account_checked,
             earlier,
             told,
-            ..
         } = known;
         let who = principal.id.clone();
         let is_offered = || earlier.is_none() && self.offers_passkey(asked, &principal);
         let told = told.or_else(|| is_offered().then_some(OFFER));
         let earlier = earlier.or_else(|| self.proved_earlier(&principal));
-        let has_shown_own = is_shown(&principal) && !upstream::has_proved_factor(&principal);
+        let has_shown_own = Authentication::of(&principal).has_local_factor();
         if let Some(factors) = self.sso.factors.as_ref().filter(|_| has_shown_own) {
-            self.bind(factors, &who);
+            self.bind(factors, &principal);
         }
         let target = asked.target.as_ref();
-        let lifetimes = target.map(|target| target.registered.lifetimes);
-        let start = SessionStart {
+        let lifetimes = target
+            .map(|target| target.registered.lifetimes)
+            .unwrap_or_default();
+        let start = NewSession {
             principal,
             handler,
+            is_account_checked,
             remember_me: wishes.remember_me,
-            client_address: self.client.client.address_text(),
-            max_life: lifetimes.and_then(|own| own.session),
-            max_idle: lifetimes.and_then(|own| own.session_idle),
+            lifetimes,
             earlier,
         };
         // Whoever has set up a factor on the way typed the password for this application, too.
@@ -111,12 +113,14 @@ impl RequestContext<'_> {
         };
         let at = target.filter(|_| told.is_none() && !asks && is_new == earlier.is_none());
         let at = at.map(Target::destination);
-        let Begun { session, ticket } = match self.continue_or_start(asked, start, at).await {
-            Ok(begun) => begun,
-            Err(error) => return self.ticket_error(error),
+        let CreatedSession { session, ticket } =
+            match self.continue_or_start(asked, start, at).await {
+                Ok(begun) => begun,
+                Err(denial) => return self.deny(asked, &denial),
+            };
+        let may_wait = |target: &Target| {
+            !asked.flow.renew && accepts_session(self, &session, &target.registered)
         };
-        let may_wait =
-            |target: &Target| !asked.flow.renew && self.is_enough(&session, &target.registered);
         let told = told.filter(|_| target.is_none_or(may_wait));
         let mut response = match (target, told) {
             (Some(_), Some(PageBefore::Password(notice))) => {
@@ -126,8 +130,12 @@ impl RequestContext<'_> {
             (_, Some(PageBefore::Factor(notice))) => self.tell_of_factor(asked, notice),
             (Some(target), _) if asks => self.to_question(asked, target),
             (Some(target), _) => {
-                let ticket = (ticket, is_new);
-                self.grant_by_login(target, &session, ticket).await
+                let request = ServiceTicketRequest {
+                    to: target.destination(),
+                    session: &session,
+                    from_new_login: is_new,
+                };
+                self.grant_by_login(asked, target, request, ticket).await
             }
             (None, _) => {
                 let page = Page::SignedIn { username: who };
@@ -147,7 +155,9 @@ impl RequestContext<'_> {
 
     /// The sign-in at another provider with which a session goes on, unless the person has proved there just now who they are.
     fn proved_earlier(&self, person: &Principal) -> Option<Earlier> {
-        let noted = upstream::noted(person).filter(|noted| !noted.is_fresh)?;
+        let noted = Authentication::of(person)
+            .upstream()
+            .filter(|noted| !noted.is_fresh)?;
         let tickets = &self.sso.tickets;
         let ago = noted
             .proved_at
@@ -165,56 +175,80 @@ impl RequestContext<'_> {
     async fn continue_or_start(
         &self,
         asked: &LoginRequest,
-        start: SessionStart,
+        mut start: NewSession,
         at: Option<Destination<'_>>,
-    ) -> Result<Begun, TicketError> {
+    ) -> Result<CreatedSession, Denial> {
         let tickets = &self.sso.tickets;
         let presented = self.presented();
-        let is_good_here = matches!(presented, Presented::Session { .. });
-        let present = self.replaceable(&presented, &start).await;
+        let (present, can_continue) = self.replaceable(&presented, &start.principal).await.unzip();
+        let same_user = present
+            .as_ref()
+            .filter(|old| is_same_user(&old.tgt.principal, &start.principal));
+        let family = same_user.and_then(|old| self.family_to_join(old, &start.principal));
+        let is_successor =
+            same_user.is_some_and(|old| Authentication::of(&old.tgt.principal).is_successor());
+        AuthenticationMut::of(&mut start.principal)
+            .set_family(family.clone().filter(|_| is_successor));
         let remember_me = tickets.policy().of_session(start.remember_me).1;
         let target = asked.target.as_ref();
-        let enough =
-            |session| target.is_none_or(|target| self.is_enough(session, &target.registered));
+        let enough = |session| {
+            target.is_none_or(|target| accepts_session(self, session, &target.registered))
+        };
         if let Some(session) = &present
-            && is_good_here
+            && can_continue == Some(true)
             && !asked.flow.renew
             && enough(session)
             && session.tgt.principal == start.principal
             && session.tgt.remember_me == remember_me
             && session.is_young(tickets.now())
-            && !(is_shown(&start.principal) && tickets.now() > session.created + FRESH_MS)
+            && !(Authentication::of(&start.principal).has_verified_factor()
+                && tickets.now() > session.created + FRESH_MS)
         {
-            return Ok(Begun {
+            return Ok(CreatedSession {
                 session: session.clone(),
                 ticket: None,
             });
         }
-        let begun = self.begin(start, present.as_ref(), at).await?;
+        AuthenticationMut::of(&mut start.principal).set_family(family);
+        let begun = create_session(self, start, present.as_ref(), at).await?;
         if let Some(old) = present {
             self.replace(old, &begun.session).await;
         }
         Ok(begun)
     }
 
-    /// The session that a new one replaces. If its cookie is bound to another address or browser, only the same user
-    /// can replace it, who has just signed in. Without this exception their old session would count against their
-    /// limit.
-    async fn replaceable(&self, presented: &Presented, start: &SessionStart) -> Option<Session> {
-        let Presented::Elsewhere { id } = presented else {
-            return self.live_session().await;
+    /// The session that a new one replaces, and whether the login could go on with it. If its cookie is bound to another
+    /// address or browser, only the same user can replace it. Otherwise their old session would count against their limit.
+    async fn replaceable(
+        &self,
+        presented: &Presented,
+        user: &Principal,
+    ) -> Option<(Session, bool)> {
+        let is_bound_here = matches!(presented, Presented::Session { .. });
+        let (old, is_live) = match gate::look_up(self, presented.held()?).await {
+            Found::Live(old) => (*old, true),
+            Found::Idle(old) => (*old, false),
+            Found::Gone | Found::Unplaced | Found::Undecided => return None,
         };
-        match self.sso.tickets.session(id).await {
-            Found::Live(old) if old.tgt.principal.id == start.principal.id => Some(*old),
-            Found::Live(_) | Found::Gone | Found::Unplaced | Found::Undecided => None,
-        }
+        (is_bound_here || is_same_user(&old.tgt.principal, user))
+            .then_some((old, is_live && is_bound_here))
+    }
+
+    /// The family by which the tokens of `old` live on in the next session of its user.
+    fn family_to_join(&self, old: &Session, user: &Principal) -> Option<String> {
+        let before = Authentication::of(&old.tgt.principal);
+        // *Security*: with the password alone, they would escape the help desk's revocation of the bypass code.
+        let may_pass =
+            before.bypass_code_end().is_none() || Authentication::of(user).has_verified_factor();
+        (may_pass && self.sso.tickets.is_read_by_all(gate::KNOWN_AS))
+            .then(|| before.family(old.key()))
     }
 
     /// Ends the browser's old session. If it belongs to the same user, the new session takes over its applications, and
     /// they get a logout request when that one ends. Otherwise they get it now.
     async fn replace(&self, old: Session, new: &Session) {
         let tickets = &self.sso.tickets;
-        let is_same_person = old.tgt.principal.id == new.tgt.principal.id;
+        let is_same_person = is_same_user(&old.tgt.principal, &new.tgt.principal);
         let (mut visited, missing) = match tickets.replace_session(&old.id).await {
             Ok(replaced) => replaced,
             Err(error) => {

@@ -24,13 +24,13 @@ use axum::response::Response;
 use castor_proto::fields::Fields;
 use http::StatusCode;
 
+use super::gate::{self, accepts_session};
 use super::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
 use super::target::{LoginRefusal, NoTicket, Target};
 use castor_authn::spelling::folded;
 use castor_cluster::tickets::{Found, Retry, Session};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
-use castor_services::participation::SessionFacts;
 use castor_web::cookies::{self, Presented};
 use castor_web::flow::FlowState;
 use castor_web::form::{self, Form, FormError};
@@ -131,20 +131,7 @@ impl RequestContext<'_> {
             let requested = self.requested(id);
             Arc::make_mut(&mut target.registered).factors.requested = requested;
         }
-        let Target {
-            address,
-            registered,
-            ..
-        } = &target;
-        if !registered.is_open(&self.access_request()) {
-            let closed = format!("closed: {address}");
-            let why = Why::new(Reason::Closed, Some(address));
-            self.audit_refusal(Action::ServiceAccessEnforcementTriggered, None, closed, why);
-            let instead = registered.access.unauthorized_redirect_url();
-            return Err(instead.map_or(LoginRefusal::Service, |url| {
-                LoginRefusal::Elsewhere(url.to_owned())
-            }));
-        }
+        self.check_open(&target.address, &target.registered)?;
         flow.renew |= target.renew;
         Ok(LoginRequest {
             gateway: gateway && !flow.renew,
@@ -179,7 +166,7 @@ impl RequestContext<'_> {
             Presented::Unusable if tickets.reaches_all() => Some(Found::Gone),
             // Nodes behind a partition may have sealed it with a newer key.
             Presented::Unusable => Some(Found::Unplaced),
-            Presented::Session { id, .. } => Some(tickets.session(id).await),
+            Presented::Session { id, .. } => Some(gate::look_up(self, id).await),
             Presented::Elsewhere { id } => {
                 Some(tickets.session(id).await).filter(|it| *it == Found::Gone)
             }
@@ -190,7 +177,7 @@ impl RequestContext<'_> {
     async fn live_session(&self) -> Option<Session> {
         match self.find_session(&self.presented()).await? {
             Found::Live(session) => Some(*session),
-            Found::Gone | Found::Unplaced | Found::Undecided => None,
+            Found::Idle(_) | Found::Gone | Found::Unplaced | Found::Undecided => None,
         }
     }
 
@@ -203,7 +190,13 @@ impl RequestContext<'_> {
             Some(Found::Unplaced | Found::Undecided) if self.retry() == Retry::ByProxy => {
                 return self.error(ErrorKind::Unready);
             }
-            Some(Found::Unplaced | Found::Undecided) | None => (None, false),
+            // A missing member may have seen a later use.
+            Some(Found::Idle(_))
+                if self.retry() == Retry::ByProxy && !self.sso.tickets.reaches_all() =>
+            {
+                return self.error(ErrorKind::Unready);
+            }
+            Some(Found::Idle(_) | Found::Unplaced | Found::Undecided) | None => (None, false),
         };
         // Only people with a session see the pages that lead on.
         let was_signed_in = asked.was_signed_in || matches!(consent, Consent::Given(_));
@@ -240,7 +233,7 @@ impl RequestContext<'_> {
                 self.page(StatusCode::OK, &page, &Needs::default())
             }
             Some(target)
-                if !self.is_enough(session, &target.registered)
+                if !accepts_session(self, session, &target.registered)
                     && !self.is_new_login(session, target) =>
             {
                 self.sign_in_again(asked, session).await
@@ -285,7 +278,8 @@ impl RequestContext<'_> {
         let owner = &session.tgt.principal.id;
         let is_same = typed.is_empty() || folded(typed) == folded(owner);
         let target = asked.target.as_ref();
-        let is_enough = target.is_none_or(|target| self.is_enough(&session, &target.registered));
+        let is_enough =
+            target.is_none_or(|target| accepts_session(self, &session, &target.registered));
         if !is_same || !is_enough || asked.flow.renew {
             return None;
         }
@@ -294,17 +288,6 @@ impl RequestContext<'_> {
             self.with_session(asked, &session, &presented, consent)
                 .await,
         )
-    }
-
-    /// Whether a session satisfies an application, or the application requires fresh credentials.
-    pub fn is_enough(&self, session: &Session, registered: &RegisteredService) -> bool {
-        let facts = SessionFacts {
-            principal: &session.tgt.principal,
-            authenticated_at: castor_services::upstream::proved_at(&session.tgt),
-            last_used: session.last_used,
-            now: self.sso.tickets.now(),
-        };
-        registered.takes_session(&facts)
     }
 
     /// Asks somebody whose session is not enough.

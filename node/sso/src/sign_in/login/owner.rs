@@ -6,26 +6,26 @@ use castor_proto::ticket::Principal;
 
 use super::LoginRequest;
 use crate::factors::{Factors, Whose};
-use crate::sign_in::factor_policy::is_site;
+use crate::sign_in::gate::is_site;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::Target;
 use castor_authn::Identity;
 use castor_cluster::tickets::Session;
 use castor_services::RegisteredService;
-use castor_services::factors::{Factor, is_shown};
-use castor_services::upstream;
+use castor_services::authentication::Authentication;
+use castor_services::factors::Factor;
 use castor_web::pages::{ErrorKind, FactorNotice};
 use castor_web::paths::ACCOUNT;
 
 impl RequestContext<'_> {
     /// Whether the factors under the name of somebody are theirs.
-    pub async fn whose(&self, person: &str, handler: &str) -> Whose {
+    pub(in crate::sign_in) async fn whose(&self, user: &Principal, handler: &str) -> Whose {
         let Some(factors) = &self.sso.factors else {
             return Whose::Own;
         };
-        let identity = self.sso.authn.identify(person).await;
+        let identity = self.identify(user).await;
         let known = (handler, &identity);
-        factors.whose(&self.sso.authn, person, known).await
+        factors.whose(&self.sso.authn, &user.id, known).await
     }
 
     /// Whether Castor has to find out whose factors somebody has before one of its own sites lets them in. An older node may have
@@ -33,12 +33,11 @@ impl RequestContext<'_> {
     pub(super) async fn is_unclear(&self, target: Option<&Target>, session: &Session) -> bool {
         let tgt = &session.tgt;
         let site = target.filter(|target| is_site(&target.registered));
-        let Some(site) = site
-            .filter(|_| !is_shown(&tgt.principal) || upstream::has_proved_factor(&tgt.principal))
+        let Some(site) = site.filter(|_| !Authentication::of(&tgt.principal).has_local_factor())
         else {
             return false;
         };
-        let whose = self.whose(&tgt.principal.id, &tgt.handler).await;
+        let whose = self.whose(&tgt.principal, &tgt.handler).await;
         self.is_closed_to(&site.registered, whose)
     }
 
@@ -57,7 +56,7 @@ impl RequestContext<'_> {
     /// Whether the factors under the name of a session are those of its person.
     pub async fn is_owner(&self, session: &Session) -> bool {
         let tgt = &session.tgt;
-        self.whose(&tgt.principal.id, &tgt.handler).await == Whose::Own
+        self.whose(&tgt.principal, &tgt.handler).await == Whose::Own
     }
 
     /// The factors of which somebody lacks one. Who has none of their own, as far as Castor knows, meets the demands that everybody
@@ -100,16 +99,23 @@ impl RequestContext<'_> {
     }
 
     /// Notes in the background whose factors these are, now that the person has shown or registered one.
-    pub fn bind(&self, factors: &Factors, person: &str) {
+    pub fn bind(&self, factors: &Factors, user: &Principal) {
         // After an upgrade all people are bound at their first sign-in. Whoever finds no turn is bound at a later one.
         let Some(turn) = factors.turn_to_bind() else {
             return;
         };
         let (factors, people) = (factors.clone(), self.sso.authn.clone());
-        let person = person.to_owned();
+        let (person, known) = (
+            user.id.clone(),
+            Authentication::of(user).account_id().map(str::to_owned),
+        );
         tokio::spawn(async move {
             let _turn = turn;
-            if let Identity::Id(id) = people.identify(&person).await
+            let identity = match known {
+                Some(id) => Identity::Id(id),
+                None => people.identify(&person).await,
+            };
+            if let Identity::Id(id) = identity
                 && !factors.is_bound(&person, &id)
                 && let Err(error) = factors.bind(&person, &id).await
             {

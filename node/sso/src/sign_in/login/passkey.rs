@@ -15,13 +15,13 @@ use super::upstream::Choose;
 use crate::factors::kinds::key::relying_party;
 use crate::factors::{Factors, Record, Shown, without_quorum};
 use crate::sign_in::credentials::{reason_of, state_of};
-use crate::sign_in::factor_policy::is_site;
+use crate::sign_in::gate::{fit_into_session, is_site, to_principal};
 use crate::sign_in::request::{RequestContext, set_retry_after};
 use castor_authn::{Admission, Admitted, Rejection, Throttled};
 use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
 use castor_ops::audit::{Action, Reason, Why};
-use castor_services::factors::{Factor, note, note_passkey, without_marks};
-use castor_services::upstream;
+use castor_services::authentication::{Authentication, AuthenticationMut};
+use castor_services::rules::is_selected;
 use castor_web::cookies;
 use castor_web::pages::{Failure, PasskeyFailure, PasskeyPart};
 
@@ -93,8 +93,12 @@ impl RequestContext<'_> {
 
     /// Whether this person may sign in with a passkey. Somebody without an account here signs in at their provider.
     pub fn allows_passkey(&self, person: &Principal) -> bool {
-        let has_account = upstream::noted(person).is_none_or(|noted| noted.has_account);
-        self.has_passkeys() && has_account && self.sso.config.load().passkeys.allows(person)
+        let has_account = Authentication::of(person)
+            .upstream()
+            .is_none_or(|noted| noted.has_account);
+        self.has_passkeys()
+            && has_account
+            && is_selected(&self.sso.config.load().passkeys.allowed, person).is_certain()
     }
 
     /// Whether the request comes from a computer that many people use.
@@ -316,7 +320,7 @@ impl RequestContext<'_> {
             return Err(Denial::new(failure, Reason::PasswordWanted, what));
         }
         let admission = self.sso.authn.admit_owner(&record.person, &record.owner);
-        let mut admitted = match admission.await {
+        let admitted = match admission.await {
             Admission::Yes(admitted) => *admitted,
             Admission::No(Rejection::UnknownUser) => {
                 return Err(Denial::unknown("its owner is gone, or has another id"));
@@ -328,8 +332,7 @@ impl RequestContext<'_> {
             }
             Admission::NotNow => return Err(Denial::not_now("a directory does not answer")),
         };
-        admitted.principal.attributes = without_marks(admitted.principal.attributes);
-        if !self.allows_passkey(&admitted.principal) {
+        if !self.allows_passkey(&to_principal(admitted.clone())) {
             return Err(Denial::wants_password(
                 Reason::PasswordWanted,
                 "passkeys.allowed does not mean this person",
@@ -376,14 +379,15 @@ impl RequestContext<'_> {
         admitted: Admitted,
         wishes: Wishes,
     ) -> Response {
-        let (mut principal, handler) = (admitted.principal, admitted.handler);
+        let (handler, notice) = (admitted.handler, admitted.details.notice);
+        let mut principal = to_principal(admitted);
+        fit_into_session(self.sso, &mut principal);
         self.sso.throttle.learn(&principal.id);
         let what = format!("{handler}: accepted, by passkey");
         self.audit(Action::AuthenticationSuccess, Some(&principal.id), what);
-        note(&mut principal, Factor::Key.id(), false);
-        note_passkey(&mut principal);
+        AuthenticationMut::of(&mut principal).set_passkey();
         let known = Authenticated {
-            told: admitted.details.notice.map(PageBefore::Password),
+            told: notice.map(PageBefore::Password),
             ..Authenticated::new(principal, handler, wishes)
         };
         self.signed_in(asked, known).await
@@ -399,7 +403,7 @@ impl RequestContext<'_> {
         is_read
             && self.allows_passkey(person)
             && self.sso.config.load().passkeys.offer
-            && upstream::provider(person).is_none()
+            && Authentication::of(person).provider().is_none()
             && asked
                 .target
                 .as_ref()

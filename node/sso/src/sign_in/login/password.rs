@@ -115,16 +115,10 @@ impl RequestContext<'_> {
         }
         match judged {
             CredentialResult::Accepted {
-                principal,
-                handler,
-                is_incomplete,
-                ..
+                principal, handler, ..
             } => {
-                let known = Authenticated {
-                    is_incomplete,
-                    ..Authenticated::new(principal, handler, wishes)
-                };
-                self.signed_in(asked, known).await
+                self.signed_in(asked, Authenticated::new(principal, handler, wishes))
+                    .await
             }
             // Another server of the directory may not have the new password yet.
             CredentialResult::Rejected

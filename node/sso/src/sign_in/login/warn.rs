@@ -13,13 +13,14 @@ use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 
 use super::{LoginRequest, SIGNED_IN, action};
-use crate::consents::{Disclosure, LASTING, noticed};
+use crate::consents::{Disclosure, noticed};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{NoTicket, Target};
 use castor_cluster::tickets::Session;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::access::Access;
-use castor_services::upstream;
+use castor_services::authentication::authenticated_at;
+use castor_services::oidc::OFFLINE_ACCESS;
 use castor_url::Url;
 use castor_web::cookies;
 use castor_web::flow::FlowState;
@@ -74,10 +75,11 @@ impl RequestContext<'_> {
         {
             return None;
         }
-        let disclosed = self.not_allowed(target, &tgt.principal, upstream::proved_at(tgt));
+        let disclosed =
+            self.not_allowed(target, &tgt.principal, authenticated_at(tgt).unwrap_or(0));
         match (disclosed.await, consent) {
             (Some(disclosed), Consent::Given(shown)) if shown == Some(disclosed.digest()) => {
-                self.allow(&tgt.principal.id, &disclosed).await;
+                self.allow(&tgt.principal, &disclosed).await;
                 None
             }
             (Some(disclosed), _) => Some(Question::Allow(disclosed)),
@@ -153,7 +155,7 @@ impl RequestContext<'_> {
                     action,
                     service,
                     address,
-                    lasts: disclosed.scopes.contains(LASTING),
+                    lasts: disclosed.scopes.contains(OFFLINE_ACCESS),
                     shown: format!("{:016x}", disclosed.digest()),
                     facts: disclosed.attributes,
                 }))

@@ -1,7 +1,7 @@
 //! Asks Duo whether it works, and what became of a sign-in. No question takes longer than [`LIMIT`].
 //!
 //! *Security*: a failure mode may let people in while Duo is [down](DuoError::Down). So nothing else counts as that: not a wrong
-//! secret, not a wrong certificate, and not a limit that somebody could fill with sign-ins.
+//! secret, not a wrong certificate, not a refusal of the proxy, and not a limit that somebody could fill with sign-ins.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl From<CallError> for DuoError {
         match error {
             CallError::Name(_)
             | CallError::Connect(..)
-            | CallError::Proxy(..)
+            | CallError::ProxyFailed(..)
             | CallError::Timeout(_)
             | CallError::Broken(..) => Self::Down(error.to_string()),
             _ => Self::Broken(error.to_string()),

@@ -12,11 +12,15 @@ use super::super::let_in::{Authenticated, Wishes};
 use super::super::warn::Consent;
 use super::attempt::Attempt;
 use crate::factors::record::FRESH_MS;
+use crate::sign_in::gate::{fit_into_session, to_principal};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_config::upstream::HANDLER;
 use castor_ops::audit::Action;
-use castor_services::factors::note;
-use castor_services::upstream::{self, Note};
+use castor_proto::ticket::Principal;
+use castor_services::authentication::{
+    AuthenticationMut, FactorProof, Unknown, UnknownCause, UpstreamLogin,
+};
+use castor_services::roles::find_upstream_roles;
 use castor_web::cookies;
 
 /// For what a provider is asked once more.
@@ -187,6 +191,7 @@ impl RequestContext<'_> {
             let what = format!("{factor}, at {}", provider.name());
             self.audit(Action::SecondFactorShown, who, what);
         }
+        self.remember_roles(provider, &known.principal).await;
         let mut response = self.signed_in(asked, known).await;
         set_cookie(&mut response, self.forget_spare_flow());
         response
@@ -200,35 +205,55 @@ impl RequestContext<'_> {
         claims: &Claims,
         person: Person,
     ) -> Authenticated {
-        let mut principal = person.principal;
-        let proved_at = claims.proved_at.map(|date| date.as_millisecond());
-        let noted = Note {
-            proved_at: proved_at.map(|date| u64::try_from(date).unwrap_or(0)),
+        let handler = person.account.handler;
+        let mut principal = to_principal(person.account);
+        let proved_at = claims
+            .proved_at
+            .map(|date| u64::try_from(date.as_millisecond()).unwrap_or(0));
+        let login = UpstreamLogin {
+            proved_at,
             is_fresh: provider.is_fresh(&attempt.request, claims),
-            has_account: person.handler != HANDLER,
-            added: person.added,
+            has_account: handler != HANDLER,
+            added: [&*person.added, &person.withheld].concat(),
             has_factor: person.factor.is_some(),
             logout: self.seal_remote_session(&claims.session),
         };
-        upstream::note(
-            &mut principal,
-            provider.name(),
-            &noted,
-            claims.aliases.clone(),
-        );
-        if let Some(factor) = &person.factor {
-            note(&mut principal, factor, false);
+        let mut marks = AuthenticationMut::of(&mut principal);
+        marks.set_upstream(provider.name(), &login, claims.aliases.clone());
+        for attribute in &person.withheld {
+            marks.add_unknown(Unknown::new(attribute, UnknownCause::Withheld));
         }
-        if person.handler != HANDLER {
+        if let Some(factor) = &person.factor {
+            marks.set_factor(factor, FactorProof::Presented);
+            if let Some(date) = proved_at.filter(|_| !login.is_fresh) {
+                let tickets = &self.sso.tickets;
+                marks.set_factor_time(
+                    tickets
+                        .now()
+                        .saturating_sub(tickets.date_now().saturating_sub(date)),
+                );
+            }
+        }
+        fit_into_session(self.sso, &mut principal);
+        if handler != HANDLER {
             self.sso.throttle.learn(&principal.id);
         }
         let wishes = Wishes {
             remember_me: false,
             warn: cookies::warns(self.headers),
         };
-        Authenticated {
-            is_incomplete: person.is_incomplete,
-            ..Authenticated::new(principal, person.handler, wishes)
+        Authenticated::new(principal, handler, wishes)
+    }
+
+    /// Lets the help desk know that this user is an operator, also while they are not logged in.
+    async fn remember_roles(&self, provider: &Provider, user: &Principal) {
+        let granted = find_upstream_roles(user, &self.sso.config.load());
+        if let Some(factors) = &self.sso.factors
+            && let Err(error) = factors
+                .remember_upstream_roles(&user.id, provider.name(), &granted)
+                .await
+        {
+            tracing::warn!(%error, "the roles that an IdP has granted were not stored; the next login tries again");
         }
     }
 
@@ -242,7 +267,7 @@ impl RequestContext<'_> {
         (age, had_factor): (Option<u64>, bool),
     ) -> Need {
         let mut person = known.principal.clone();
-        self.let_off(&mut person);
+        self.mark_exemption(&mut person);
         let registered = asked.target.as_ref().map(|target| &*target.registered);
         if self.missing_factors(registered, &person).is_empty() || self.is_guarded(&person.id) {
             return Need::Nothing;
@@ -265,9 +290,9 @@ fn trial(claims: Claims, found: Result<Person, Failure>) -> UpstreamTrial {
     };
     match found {
         Ok(person) => UpstreamTrial {
-            user: Some(person.principal.id),
-            account: (person.handler != HANDLER).then(|| person.handler.to_owned()),
-            attributes: person.principal.attributes,
+            user: Some(person.account.principal.id),
+            account: (person.account.handler != HANDLER).then(|| person.account.handler.to_owned()),
+            attributes: person.account.principal.attributes,
             factor: person.factor,
             ..sent
         },

@@ -16,7 +16,7 @@ use super::ways::{self, anybody};
 use crate::sign_in::request::{ClientInfo, RequestContext, set_cookie};
 use castor_cluster::tickets::{Session, TicketError};
 use castor_config::words::hexadecimal;
-use castor_services::upstream;
+use castor_services::authentication::Authentication;
 use castor_web::flow::FlowState;
 use castor_web::language::Tag;
 use castor_web::{cookies, form};
@@ -87,8 +87,9 @@ impl RequestContext<'_> {
         let trial = form::only(query.unwrap_or_default().as_bytes(), TRIAL);
         let trial = trial.filter(|id| id.len() <= TRIAL_MAX);
         let session = self.live_session().await;
-        let is_from_there =
-            |session: Session| upstream::provider(&session.tgt.principal) == Some(provider.name());
+        let is_from_there = |session: Session| {
+            Authentication::of(&session.tgt.principal).provider() == Some(provider.name())
+        };
         let is_enough = session.is_some_and(is_from_there) && !self.must_force(&asked, provider);
         if asked.gateway || is_enough && trial.is_none() {
             return self.by_cookie(&asked, Consent::NotAsked).await;
@@ -107,11 +108,14 @@ impl RequestContext<'_> {
         session: &Session,
     ) -> Option<Response> {
         let person = self.principal_for_request(&session.tgt.principal);
-        let provider = self.sso.upstreams.find(upstream::provider(&person)?)?;
+        let provider = self
+            .sso
+            .upstreams
+            .find(Authentication::of(&person).provider()?)?;
         let request = Request {
             contexts: self.demand(&provider, asked, &person)?,
             entity: self
-                .remote_session(&upstream::noted(&person)?.logout)
+                .remote_session(&Authentication::of(&person).upstream()?.logout)
                 .and_then(|it| it.entity),
             ..Request::default()
         };
@@ -145,7 +149,7 @@ impl RequestContext<'_> {
         let cookie = self.attempt_value();
         if !attempt.has_demanded {
             let mut anybody = anybody();
-            self.let_off(&mut anybody);
+            self.mark_exemption(&mut anybody);
             attempt.request.contexts = self.demand(provider, asked, &anybody).unwrap_or_default();
             attempt.has_demanded = !attempt.request.contexts.is_empty();
         }

@@ -16,7 +16,7 @@ use crate::slo::FrontNotice;
 use castor_config::upstream::SignOut;
 use castor_config::words::hexadecimal;
 use castor_ops::audit::{Action, Reason, Why};
-use castor_services::upstream;
+use castor_services::authentication::Authentication;
 use castor_web::cookies::Presented;
 use castor_web::pages::{ErrorKind, ProviderSession};
 use castor_web::{headers, purpose};
@@ -109,9 +109,11 @@ impl RequestContext<'_> {
         person: &Principal,
         outcome: &mut Outcome,
     ) {
-        let provider = upstream::provider(person).and_then(|name| self.sso.upstreams.find(name));
+        let provider = Authentication::of(person)
+            .provider()
+            .and_then(|name| self.sso.upstreams.find(name));
         let provider = provider.filter(|provider| provider.has_sessions());
-        let Some((provider, noted)) = provider.zip(upstream::noted(person)) else {
+        let Some((provider, noted)) = provider.zip(Authentication::of(person).upstream()) else {
             return;
         };
         let (title, wanted) = (self.title_of(&provider), provider.settings.sign_out);

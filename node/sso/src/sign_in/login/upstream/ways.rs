@@ -11,8 +11,8 @@ use super::super::LoginRequest;
 use super::KNOWN_AS;
 use super::attempt::Attempt;
 use crate::sign_in::request::RequestContext;
+use castor_services::authentication::{Authentication, AuthenticationMut, UpstreamLogin};
 use castor_services::participation::SessionFacts;
-use castor_services::upstream::{self, Note};
 use castor_web::cookies;
 use castor_web::form::{Form, encode};
 use castor_web::pages::WayIn;
@@ -70,7 +70,11 @@ impl RequestContext<'_> {
     /// Whether the application cares how long ago somebody has proved who they are.
     pub(super) fn must_force(&self, asked: &LoginRequest, provider: &Provider) -> bool {
         let mut anybody = anybody();
-        upstream::note(&mut anybody, provider.name(), &Note::default(), Vec::new());
+        AuthenticationMut::of(&mut anybody).set_upstream(
+            provider.name(),
+            &UpstreamLogin::default(),
+            Vec::new(),
+        );
         let long_ago = SessionFacts {
             principal: &anybody,
             authenticated_at: 0,
@@ -163,7 +167,7 @@ impl RequestContext<'_> {
         &self,
         person: &Principal,
     ) -> Option<HeaderValue> {
-        match upstream::provider(person) {
+        match Authentication::of(person).provider() {
             Some(name) => cookie(LAST_WAY, &encode(name), Some(LAST_WAY_LIFE)),
             None => self.forget(LAST_WAY),
         }

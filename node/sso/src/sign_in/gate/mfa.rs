@@ -1,26 +1,73 @@
-//! Who needs a second factor: one answer for every way to a ticket.
+//! Who needs a second factor, and when a factor expires.
 //!
-//! It is asked for where tickets are made, and again where they are validated. Whoever is let off in a network, or as a
-//! program, is let off there only: [`RequestContext::principal_for_request`] forgets it elsewhere.
+//! An exemption for a network or a protocol holds only there: [`RequestContext::principal_for_request`] drops it elsewhere.
 
 use std::borrow::Cow;
 
+use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
 
-use super::request::RequestContext;
+use super::KNOWN_AS;
 use crate::factors::record::FRESH_MS;
+use crate::factors::tokens;
+use crate::sign_in::request::RequestContext;
+use castor_cluster::tickets::Session;
 use castor_config::types::Cidr;
-use castor_config::{Factors, Operator};
 use castor_services::RegisteredService;
-use castor_services::duo::{FailureMode, excused_since, is_excused};
+use castor_services::authentication::{Authentication, AuthenticationMut};
+use castor_services::duo::FailureMode;
 use castor_services::factor_policy::{Demand, Entry, FactorPolicy, Why, general, is_satisfied};
-use castor_services::factors::{BYPASSED, Factor};
+use castor_services::factors::Factor;
+use castor_services::rules::is_selected;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
+/// When the second factor of a session was verified. Verifying one always begins a session.
+pub(in crate::sign_in) fn factor_time(session: &Session) -> WallMs {
+    let usual = if session.offline.is_some() {
+        session.tgt.authenticated_at
+    } else {
+        session.created
+    };
+    Authentication::of(&session.tgt.principal)
+        .factor_time()
+        .unwrap_or(usual)
+}
+
+/// Removes the factors that are older than `factors.counts_for` at the time `at`.
+pub(super) fn expire_factors(
+    context: &RequestContext<'_>,
+    session: &mut Cow<'_, Session>,
+    at: WallMs,
+) {
+    let (config, tickets) = (context.sso.config.load(), &context.sso.tickets);
+    let is_old = |verified: WallMs| config.factors.are_old(at.saturating_sub(verified));
+    // Nothing in a session is older than its first factor.
+    if !is_old(session.tgt.authenticated_at) {
+        return;
+    }
+    // An older node knows only the start of the session, or no age at all. It would send the user back to the service.
+    let (login, is_known) = (
+        Authentication::of(&session.tgt.principal),
+        tickets.is_read_by_all(KNOWN_AS),
+    );
+    let has_old_passkey = is_known && login.has_current_passkey();
+    let has_old_factor = login.has_factor_or_waiver()
+        && match is_known {
+            true => is_old(factor_time(session)),
+            false => is_old(session.created) && tickets.is_read_by_all(tokens::KNOWN_AS),
+        };
+    if has_old_factor {
+        AuthenticationMut::of(&mut session.to_mut().tgt.principal).forget_factor();
+    }
+    if has_old_passkey {
+        AuthenticationMut::of(&mut session.to_mut().tgt.principal).expire_passkey();
+    }
+}
+
 impl RequestContext<'_> {
     /// The factors of which a person lacks one for an application, or for a session without one.
-    pub fn missing_factors(
+    pub(in crate::sign_in) fn missing_factors(
         &self,
         registered: Option<&RegisteredService>,
         principal: &Principal,
@@ -30,7 +77,7 @@ impl RequestContext<'_> {
         let config = self.sso.config.load();
         let entry = Entry {
             now: self.sso.tickets.date_now(),
-            is_exempt: is_let_off(principal),
+            is_exempt: Authentication::of(principal).is_exempt(),
             protocol: self
                 .client
                 .program
@@ -53,7 +100,9 @@ impl RequestContext<'_> {
             wanted = own_among(&wanted);
         }
         let is_excused = wanted.contains(&Factor::Duo)
-            && registered.is_some_and(|registered| is_excused(principal, registered.id))
+            && registered.is_some_and(|registered| {
+                Authentication::of(principal).has_duo_waiver(registered.id)
+            })
             && self.opens_without_duo(registered);
         match is_excused || is_satisfied(principal, &wanted, policy) {
             true => Vec::new(),
@@ -63,7 +112,7 @@ impl RequestContext<'_> {
 
     /// The factors that an application means with `authn_method`. With an unknown one, any factor is better than none. The
     /// application learns which it was.
-    pub(super) fn requested(&self, id: &str) -> Vec<Factor> {
+    pub(in crate::sign_in) fn requested(&self, id: &str) -> Vec<Factor> {
         let duo = &self.sso.config.load().factors.duo;
         match Factor::parse(id).or((id == duo.id).then_some(Factor::Duo)) {
             Some(factor) if factor != Factor::Duo || duo.is_set_up() => vec![factor],
@@ -78,7 +127,10 @@ impl RequestContext<'_> {
 
     /// Whether the failure mode lets people in while Duo is down: never at Castor's own sites, and never where an application
     /// insists on being told of a factor.
-    pub(super) fn opens_without_duo(&self, registered: Option<&RegisteredService>) -> bool {
+    pub(in crate::sign_in) fn opens_without_duo(
+        &self,
+        registered: Option<&RegisteredService>,
+    ) -> bool {
         let none = FactorPolicy::default();
         let policy = registered.map_or(&none, |registered| &registered.factors);
         let mode = policy.duo.on_failure(&self.sso.config.load().factors.duo);
@@ -87,53 +139,34 @@ impl RequestContext<'_> {
             && !policy.insists
     }
 
-    /// Whether attributes decide who needs Duo. Nobody knows then whether it is somebody whose attributes are incomplete.
-    pub fn is_duo_demanded_by_attribute(&self) -> bool {
-        let config = self.sso.config.load();
-        let mut named = config.factors.demanded_of.iter();
-        let selects = |policy: &FactorPolicy| {
-            policy.factors.contains(&Factor::Duo)
-                && (policy.trigger.is_some() || policy.bypass_if_missing)
-        };
-        self.has_duo()
-            && (named.any(|one| matches!(one, Operator::With { .. }))
-                || self
-                    .sso
-                    .services
-                    .snapshot()
-                    .iter()
-                    .any(|one| selects(&one.factors)))
-    }
-
     /// Whether a person has a factor, or a pass for one.
-    pub fn is_guarded(&self, person: &str) -> bool {
+    pub(in crate::sign_in) fn is_guarded(&self, person: &str) -> bool {
         let factors = self.sso.factors.as_ref();
         factors.is_some_and(|factors| factors.guard(person))
     }
 
-    /// Notes whether a person who signs in does so where the general rule does not count.
-    pub fn let_off(&self, principal: &mut Principal) {
-        principal.attributes.retain(|(name, _)| name != BYPASSED);
-        let config = self.sso.config.load();
-        let factors = &config.factors;
-        if self.is_exempt(factors) && factors.is_demanded_of(principal) {
-            let mark = (BYPASSED.to_owned(), vec!["true".to_owned()]);
-            principal.attributes.push(mark);
-        }
+    /// Records whether a user logs in from where `factors.demanded_of` does not apply.
+    pub(in crate::sign_in) fn mark_exemption(&self, user: &mut Principal) {
+        let is_exempt = self.is_exempt()
+            && is_selected(&self.sso.config.load().factors.demanded_of, user).is_possible();
+        AuthenticationMut::of(user).set_exempt(is_exempt);
     }
 
-    /// The person of a session, for a request of their browser or program. An application that validates has another
-    /// address, so there the session counts as it is.
-    pub fn principal_for_request<'p>(&self, principal: &'p Principal) -> Cow<'p, Principal> {
-        let config = self.sso.config.load();
+    /// The user of a session, without the exemptions that do not hold for this request of their browser or program.
+    pub(in crate::sign_in) fn principal_for_request<'p>(
+        &self,
+        principal: &'p Principal,
+    ) -> Cow<'p, Principal> {
+        let (login, mut user) = (Authentication::of(principal), Cow::Borrowed(principal));
         // Duo may be back.
-        let lately = self.sso.tickets.now().saturating_sub(FRESH_MS);
-        let mut here = excused_since(Cow::Borrowed(principal), lately);
-        if is_let_off(principal) && !self.is_exempt(&config.factors) {
-            let attributes = &mut here.to_mut().attributes;
-            attributes.retain(|(name, _)| name != BYPASSED);
+        let lately = || self.sso.tickets.now().saturating_sub(FRESH_MS);
+        if login.duo_waivers().any(|(_, time)| time < lately()) {
+            AuthenticationMut::of(user.to_mut()).expire_duo_waivers(lately());
         }
-        here
+        if login.is_exempt() && !self.is_exempt() {
+            AuthenticationMut::of(user.to_mut()).set_exempt(false);
+        }
+        user
     }
 
     /// Whether somebody can set up a factor with the password alone from here.
@@ -144,31 +177,34 @@ impl RequestContext<'_> {
     }
 
     /// In how many whole days a person who has no factor will need one; `None` if there is nothing to say.
-    pub(super) fn days_left(&self, principal: &Principal) -> Option<u64> {
+    pub(in crate::sign_in) fn days_left(&self, principal: &Principal) -> Option<u64> {
         let config = self.sso.config.load();
         let left = config.factors.begins_in(self.sso.tickets.date_now());
         // Duo enrols people itself.
-        let is_meant = left > 0 && !self.has_duo() && config.factors.is_demanded_of(principal);
+        let is_meant = left > 0
+            && !self.has_duo()
+            && is_selected(&config.factors.demanded_of, principal).is_certain();
         let record = self.sso.factors.as_ref().filter(|_| is_meant)?;
         (!record.guard(&principal.id)).then_some(left / DAY_MS)
     }
 
     /// Whether this request comes from an exempt network, or from a program with an exempt protocol. Browsers can use several
     /// protocols in one session, so theirs is judged for each application.
-    fn is_exempt(&self, rules: &Factors) -> bool {
+    pub(super) fn is_exempt(&self) -> bool {
+        let rules = &self.sso.config.load().factors;
         let program = self.client.program.as_ref();
         self.is_within(&rules.exempt_networks)
             || program.is_some_and(|program| rules.exempt_protocols.contains(program))
     }
 
-    pub(super) fn is_within(&self, networks: &[Cidr]) -> bool {
+    pub(in crate::sign_in) fn is_within(&self, networks: &[Cidr]) -> bool {
         let address = self.client.client.address;
         address.is_some_and(|address| networks.iter().any(|one| one.contains(address)))
     }
 }
 
 /// Castor's own sites. Definitions have ids from 0 upwards.
-pub(super) fn is_site(registered: &RegisteredService) -> bool {
+pub(in crate::sign_in) fn is_site(registered: &RegisteredService) -> bool {
     registered.id < 0
 }
 
@@ -181,9 +217,4 @@ fn own_among(wanted: &[Factor]) -> Vec<Factor> {
     } else {
         own
     }
-}
-
-fn is_let_off(principal: &Principal) -> bool {
-    let mut attributes = principal.attributes.iter();
-    attributes.any(|(name, _)| name == BYPASSED)
 }

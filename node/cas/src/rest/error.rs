@@ -1,0 +1,150 @@
+//! Why a REST request is refused, and the response that says so.
+
+use axum::response::Response;
+use http::StatusCode;
+use serde_json::json;
+
+use super::{FORM, JSON, TEXT, respond};
+use castor_cluster::tickets::TicketError;
+use castor_services::factors::Factor;
+use castor_services::service_url::ServiceUrlError;
+use castor_sso::gate::{Denial, ProgramLoginError};
+use castor_sso::sign_in::request::{RequestContext, set_retry_after};
+use castor_web::form::FormError;
+use castor_web::pages::ErrorKind;
+
+/// After how many seconds a client may repeat a request that this node could not serve.
+const RETRY_AFTER: u64 = 2;
+const NEEDS_PASSWORD: &str = "this ticket needs 'username' and 'password'";
+const NOT_AUTHORIZED: &str = "the service is not authorized to use CAS";
+
+/// Why a REST request is refused.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RestError {
+    #[error("REST is off")]
+    Off,
+    #[error("the body must be {FORM}")]
+    MediaType,
+    #[error("the body is larger than {0} bytes")]
+    TooLarge(usize),
+    #[error(transparent)]
+    Form(#[from] FormError),
+    #[error("'token' is not supported: tickets are not handed out as JWT")]
+    Jwt,
+    #[error("'service' is required")]
+    NoService,
+    #[error(transparent)]
+    ServiceUrl(#[from] ServiceUrlError),
+    #[error("{NEEDS_PASSWORD}")]
+    Renew,
+    #[error("{NOT_AUTHORIZED}")]
+    NotRegistered,
+    #[error("the login failed")]
+    Login(ProgramLoginError),
+    #[error(transparent)]
+    Denied(#[from] Denial),
+}
+
+impl RestError {
+    pub(super) fn into_response(self, context: &RequestContext<'_>) -> Response {
+        let status = match &self {
+            Self::Off => return context.error(ErrorKind::Missing),
+            Self::Login(error) => return refuse_login(context, *error),
+            Self::Denied(denial) => return deny(context, denial),
+            Self::MediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Self::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::NotRegistered => StatusCode::FORBIDDEN,
+            Self::Form(_) | Self::Jwt | Self::NoService | Self::ServiceUrl(_) | Self::Renew => {
+                StatusCode::BAD_REQUEST
+            }
+        };
+        respond(context, status, TEXT, self.to_string())
+    }
+}
+
+fn refuse_login(context: &RequestContext<'_>, error: ProgramLoginError) -> Response {
+    let lock = |cause: &str, seconds| {
+        retry_later(
+            context,
+            StatusCode::LOCKED,
+            format!("{cause}; try again in {seconds} s"),
+            seconds,
+        )
+    };
+    match error {
+        ProgramLoginError::Missing => respond(
+            context,
+            StatusCode::BAD_REQUEST,
+            TEXT,
+            "'username' and 'password' are both required".to_owned(),
+        ),
+        // Clients of Apereo CAS expect this text.
+        ProgramLoginError::Rejected => {
+            let body = json!({ "authentication_exceptions": ["FailedLoginException: the credentials are not accepted"] });
+            respond(context, StatusCode::UNAUTHORIZED, JSON, body.to_string())
+        }
+        ProgramLoginError::PasswordThrottled(seconds) => {
+            lock("too many sign-ins have failed", seconds)
+        }
+        ProgramLoginError::CodeThrottled(seconds) => lock("too many codes were wrong", seconds),
+        ProgramLoginError::Unavailable => unavailable(context),
+    }
+}
+
+fn deny(context: &RequestContext<'_>, denial: &Denial) -> Response {
+    let (status, text) = match denial {
+        // The text does not repeat the id, because it may be a credential.
+        Denial::Cluster(TicketError::SessionEnded) => (
+            StatusCode::NOT_FOUND,
+            "the ticket-granting ticket could not be found",
+        ),
+        Denial::Cluster(TicketError::Full) => (
+            StatusCode::INSUFFICIENT_STORAGE,
+            "the cluster holds as many tickets as it may",
+        ),
+        Denial::Cluster(TicketError::TooMany) => (
+            StatusCode::FORBIDDEN,
+            "the person has as many sessions as they may",
+        ),
+        Denial::Cluster(_) | Denial::SourceDown => return unavailable(context),
+        Denial::LoginRequired => (StatusCode::BAD_REQUEST, NEEDS_PASSWORD),
+        Denial::OtherUser => (StatusCode::FORBIDDEN, "the session is another person's"),
+        Denial::ServiceClosed => (StatusCode::FORBIDDEN, NOT_AUTHORIZED),
+        Denial::FactorMissing(factors) => (StatusCode::FORBIDDEN, describe_missing(factors)),
+        Denial::UnknownAttribute { .. } => {
+            return respond(context, StatusCode::FORBIDDEN, TEXT, denial.to_string());
+        }
+        _ => (StatusCode::FORBIDDEN, "the service is not for this person"),
+    };
+    respond(context, status, TEXT, text.to_owned())
+}
+
+fn describe_missing(factors: &[Factor]) -> &'static str {
+    if factors.contains(&Factor::Code) {
+        "the service needs a second factor: start a session with 'username', 'password' and a code as 'gauthotp'"
+    } else if factors == [Factor::Duo] {
+        "the service needs Duo as second factor, which only a browser can use"
+    } else {
+        "the service needs a security key as second factor, which only a browser can use"
+    }
+}
+
+fn unavailable(context: &RequestContext<'_>) -> Response {
+    retry_later(
+        context,
+        StatusCode::SERVICE_UNAVAILABLE,
+        "this node cannot serve now; try again".to_owned(),
+        RETRY_AFTER,
+    )
+}
+
+fn retry_later(
+    context: &RequestContext<'_>,
+    status: StatusCode,
+    text: String,
+    seconds: u64,
+) -> Response {
+    let mut response = respond(context, status, TEXT, text);
+    set_retry_after(&mut response, seconds);
+    response
+}

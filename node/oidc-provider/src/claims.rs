@@ -1,0 +1,71 @@
+//! The claims about a user, and about how the user authenticated.
+
+use castor_oidc::claims::Names;
+use jiff::Timestamp;
+
+use castor_config::clock;
+use castor_services::authentication::Method;
+use castor_services::contexts::{Context, MULTI_FACTOR, PASSWORD_PROTECTED};
+use castor_services::oidc::{PersonClaims, names};
+use castor_services::user_view::UserView;
+use castor_sso::gate::Authorized;
+use castor_sso::sign_in::request::RequestContext;
+
+/// The attributes behind the claims, and the scopes of this installation.
+pub(crate) fn claim_names(context: &RequestContext<'_>) -> Names {
+    names(&context.sso.config.load().oidc)
+}
+
+/// What a client gets with these scopes and single claims; `None` if the user has no name there.
+pub(crate) fn release_claims(
+    context: &RequestContext<'_>,
+    user: UserView<'_>,
+    scopes: &[String],
+    single: &[String],
+) -> Option<PersonClaims> {
+    user.claims(scopes, single, &claim_names(context))
+}
+
+/// When the user authenticated; `None` if the IdP did not say it.
+pub(crate) fn auth_time(
+    context: &RequestContext<'_>,
+    authorized: &Authorized<'_>,
+) -> Option<Timestamp> {
+    Some(clock::timestamp(
+        context.sso.replica.date(authorized.authenticated_at()?),
+    ))
+}
+
+/// The first of the wanted authentication contexts that the login satisfies.
+pub(crate) fn acr(wanted: &[String], user: UserView<'_>) -> Option<&'static str> {
+    let mut known = wanted.iter().filter_map(|class| Context::find(class));
+    known
+        .find(|context| user.satisfies(context))
+        .map(|context| context.class)
+}
+
+/// The same for a client that also takes others.
+pub(crate) fn acr_or_usual(wanted: &[String], user: UserView<'_>) -> &'static str {
+    acr(wanted, user).unwrap_or(if has_mfa(user) {
+        MULTI_FACTOR
+    } else {
+        PASSWORD_PROTECTED
+    })
+}
+
+/// The authentication methods, in the terms of RFC 8176.
+pub(crate) fn amr(user: UserView<'_>) -> &'static [&'static str] {
+    match (user.method(), has_mfa(user)) {
+        (Method::Passkey, true) => &["pop", "mfa"],
+        (Method::Passkey, false) => &["pop"],
+        (Method::Password, true) => &["pwd", "mfa"],
+        (Method::Password, false) => &["pwd"],
+        // Castor does not know the first factor at an IdP.
+        (Method::Upstream(_), true) => &["mfa"],
+        (Method::Upstream(_), false) => &[],
+    }
+}
+
+fn has_mfa(user: UserView<'_>) -> bool {
+    Context::find(MULTI_FACTOR).is_some_and(|context| user.satisfies(context))
+}

@@ -1,0 +1,127 @@
+//! Generations of services. Disabling or deleting a service ends its generation, and with it every token and
+//! proxy-granting ticket that was issued until then. An edit or an unreadable file does not.
+//!
+//! A generation is named by the ticket time of its end. Each node notes what it sees, and the latest time wins.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arc_swap::ArcSwap;
+use castor_proto::ids::WallMs;
+
+use super::RegisteredService;
+use super::definition::Standing;
+
+/// Most services whose last end is kept. The oldest are dropped.
+const ENDS_MAX: usize = 10_000;
+
+/// For each service id, when its last generation ended.
+pub type Ends = BTreeMap<i64, WallMs>;
+
+/// The ends that this node knows.
+#[derive(Default)]
+pub struct Generations {
+    ends: ArcSwap<Ends>,
+    watch: Mutex<Option<Watch>>,
+}
+
+struct Watch {
+    now: Box<dyn Fn() -> WallMs + Send>,
+    /// The services that were last seen enabled, with their files.
+    enabled: BTreeMap<i64, Option<PathBuf>>,
+}
+
+impl std::fmt::Debug for Generations {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.ends.load().fmt(f)
+    }
+}
+
+/// The definitions in force.
+pub(crate) struct Definitions<'a> {
+    pub(crate) all: &'a [Arc<RegisteredService>],
+    pub(crate) file_of: &'a dyn Fn(i64) -> Option<&'a Path>,
+    /// Whether a file cannot be read, so that a missing id may be in it.
+    pub(crate) has_unreadable: bool,
+}
+
+impl Generations {
+    /// Whether the generation of a service has ended since a credential was issued.
+    pub fn has_ended(&self, service: i64, issued_at: WallMs) -> bool {
+        self.ends
+            .load()
+            .get(&service)
+            .is_some_and(|end| issued_at <= *end)
+    }
+
+    /// All that are known.
+    pub fn ends(&self) -> Arc<Ends> {
+        self.ends.load_full()
+    }
+
+    /// Adds what other nodes have seen.
+    pub fn merge(&self, others: &Ends) {
+        self.ends.rcu(|own| {
+            let mut all = Ends::clone(own);
+            for (service, end) in others {
+                all.entry(*service)
+                    .and_modify(|known| *known = (*known).max(*end))
+                    .or_insert(*end);
+            }
+            if all.len() > ENDS_MAX {
+                let mut newest: Vec<_> = all.into_iter().collect();
+                newest.sort_unstable_by_key(|(service, end)| std::cmp::Reverse((*end, *service)));
+                all = newest.into_iter().take(ENDS_MAX).collect();
+            }
+            all
+        });
+    }
+
+    /// Begins to watch. A service that is disabled now may have been disabled while no node ran, so its generation ends.
+    pub(crate) fn start(&self, now: Box<dyn Fn() -> WallMs + Send>, definitions: &Definitions<'_>) {
+        let enabled = holders(definitions)
+            .map(|service| (service.id, None))
+            .collect();
+        *self.watch.lock().unwrap_or_else(PoisonError::into_inner) = Some(Watch { now, enabled });
+        self.observe(definitions);
+    }
+
+    /// Notes the services that were disabled or deleted since the last call.
+    pub(crate) fn observe(&self, definitions: &Definitions<'_>) {
+        let mut watch = self.watch.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(Watch { now, enabled }) = watch.as_mut() else {
+            return;
+        };
+        let mut present = BTreeMap::new();
+        for service in definitions.all {
+            let is_disabled = service.standing == Standing::Good && !service.access.is_enabled();
+            *present.entry(service.id).or_insert(false) |= is_disabled;
+        }
+        let has_ended = |id: &i64, file: &mut Option<PathBuf>| match present.get(id) {
+            Some(is_disabled) => *is_disabled,
+            None => {
+                !(definitions.has_unreadable && file.as_ref().is_some_and(|file| file.exists()))
+            }
+        };
+        let ends: Ends = enabled
+            .extract_if(.., has_ended)
+            .map(|(id, _)| (id, now()))
+            .collect();
+        self.merge(&ends);
+        for service in holders(definitions).filter(|service| service.access.is_enabled()) {
+            enabled.insert(
+                service.id,
+                (definitions.file_of)(service.id).map(Path::to_owned),
+            );
+        }
+    }
+}
+
+/// The services that keep credentials: OAuth clients and CAS proxies.
+fn holders<'a>(definitions: &Definitions<'a>) -> impl Iterator<Item = &'a Arc<RegisteredService>> {
+    let all = definitions.all.iter();
+    all.filter(|service| {
+        service.standing == Standing::Good && (service.oidc.is_some() || service.proxy.may_proxy())
+    })
+}

@@ -1,0 +1,347 @@
+//! Conditions on attributes. An attribute is present, absent or unknown, so a condition has three results.
+//!
+//! Every rule that reads attributes evaluates a [`Condition`]: access rules, MFA triggers, SSO participation, roles.
+//! Attributes that do not fit into a session are evaluated once at login, and only the results are stored.
+
+use std::collections::BTreeSet;
+use std::ops::Not;
+
+use castor_config::{Config, Operator, SESSION_ATTRIBUTES_MAX};
+use castor_proto::ticket::Principal;
+
+use super::attributes;
+use super::authentication::{
+    Authentication, AuthenticationMut, Method, Unknown, UnknownCause, is_mark,
+};
+use super::pattern::Pattern;
+
+/// The attribute under which access rules see the login method, as in Apereo CAS.
+const CREDENTIAL_TYPE: &str = "credentialType";
+/// Hexadecimal digits of the digest of a condition. `+` or `-` follows it in the stored results.
+const DIGITS: usize = 12;
+/// Most results that one session stores. Further conditions are unknown.
+const RESULTS_MAX: usize = 1_000;
+
+/// The result of a condition, in Kleene's three-valued logic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Truth {
+    /// It does not hold.
+    False,
+    /// Values are missing, or a pattern is too hard to decide.
+    Unknown,
+    /// It holds.
+    True,
+}
+
+impl Truth {
+    /// The conjunction.
+    pub fn all(results: impl IntoIterator<Item = Self>) -> Self {
+        !Self::any(results.into_iter().map(Self::not))
+    }
+
+    /// The disjunction. It stops at the first result that holds.
+    pub fn any(results: impl IntoIterator<Item = Self>) -> Self {
+        let mut best = Self::False;
+        for result in results {
+            if result == Self::True {
+                return result;
+            }
+            best = best.max(result);
+        }
+        best
+    }
+
+    /// Whether it certainly holds. Use this for a rule that permits.
+    pub fn is_certain(self) -> bool {
+        self == Self::True
+    }
+
+    /// Whether it may hold. Use this for a rule that restricts.
+    pub fn is_possible(self) -> bool {
+        self != Self::False
+    }
+}
+
+impl From<bool> for Truth {
+    fn from(holds: bool) -> Self {
+        if holds { Self::True } else { Self::False }
+    }
+}
+
+impl Not for Truth {
+    type Output = Self;
+
+    fn not(self) -> Self {
+        match self {
+            Self::False => Self::True,
+            Self::Unknown => Self::Unknown,
+            Self::True => Self::False,
+        }
+    }
+}
+
+/// Holds if one value of an attribute passes a test.
+#[derive(Clone, Copy, Debug)]
+pub struct Condition<'a> {
+    attribute: &'a str,
+    test: Test<'a>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Test<'a> {
+    /// The name of the attribute may be in any case.
+    Matches(&'a Pattern),
+    /// The name must be exact too.
+    Equals(&'a str),
+}
+
+impl<'a> Condition<'a> {
+    /// A value matches a pattern.
+    pub(crate) fn matches(attribute: &'a str, pattern: &'a Pattern) -> Self {
+        Self {
+            attribute,
+            test: Test::Matches(pattern),
+        }
+    }
+
+    /// The condition of `attribute=value` in a list of users.
+    pub fn of_entry(entry: &'a Operator) -> Option<Self> {
+        match entry {
+            Operator::Named(_) => None,
+            Operator::With { attribute, value } => Some(Self {
+                attribute,
+                test: Test::Equals(value),
+            }),
+        }
+    }
+
+    /// The attribute that it reads.
+    pub fn attribute(self) -> &'a str {
+        self.attribute
+    }
+
+    /// Whether it holds for a user.
+    pub fn evaluate(self, user: &Principal) -> Truth {
+        let is_read = |name: &str| match self.test {
+            Test::Matches(_) => name.eq_ignore_ascii_case(self.attribute),
+            Test::Equals(_) => name == self.attribute,
+        };
+        let values = user
+            .attributes
+            .iter()
+            .filter(|(name, _)| is_read(name))
+            .flat_map(|(_, values)| values);
+        match Truth::any(values.map(|value| self.test(value))) {
+            Truth::False if !is_mark(self.attribute) => Authentication::of(user)
+                .unknown(self.attribute)
+                .map_or(Truth::False, |unknown| self.look_up(unknown.results)),
+            known => known,
+        }
+    }
+
+    /// The same for access and SSO participation rules, which also see the login method.
+    pub(crate) fn evaluate_with_method(self, user: &Principal) -> Truth {
+        if !self.attribute.eq_ignore_ascii_case(CREDENTIAL_TYPE) {
+            return self.evaluate(user);
+        }
+        let method = match Authentication::of(user).method() {
+            Method::Password => Some("UsernamePasswordCredential"),
+            Method::Passkey => Some("WebAuthnCredential"),
+            // The login has stored the attribute.
+            Method::Upstream(_) => None,
+        };
+        let values = attributes::get(&user.attributes, CREDENTIAL_TYPE).unwrap_or_default();
+        Truth::any(
+            values
+                .iter()
+                .map(String::as_str)
+                .chain(method)
+                .map(|value| self.test(value)),
+        )
+    }
+
+    fn test(self, value: &str) -> Truth {
+        match self.test {
+            Test::Matches(pattern) => pattern.matches(value).map_or(Truth::Unknown, Truth::from),
+            Test::Equals(wanted) => (value == wanted).into(),
+        }
+    }
+
+    fn digest(self) -> String {
+        let text = match self.test {
+            Test::Matches(pattern) => format!("~{}", pattern.fingerprint()),
+            Test::Equals(value) => format!("={}={value}", self.attribute),
+        };
+        blake3::hash(text.as_bytes())
+            .to_hex()
+            .chars()
+            .take(DIGITS)
+            .collect()
+    }
+
+    fn look_up(self, results: &str) -> Truth {
+        let digest = self.digest();
+        let mut entries = results.as_bytes().chunks(DIGITS + 1);
+        entries
+            .find_map(|entry| entry.strip_prefix(digest.as_bytes()))
+            .map_or(Truth::Unknown, |sign| (sign == b"+").into())
+    }
+}
+
+/// Whether a list of user names and `attribute=value` entries has this user.
+pub fn is_listed(list: &[Operator], user: &Principal) -> Truth {
+    Truth::any(list.iter().map(|entry| match Condition::of_entry(entry) {
+        Some(condition) => condition.evaluate(user),
+        None => entry.has_name(&user.id).into(),
+    }))
+}
+
+/// The same for a list in which `*` means everybody.
+pub fn is_selected(list: &[Operator], user: &Principal) -> Truth {
+    let has_all = list
+        .iter()
+        .any(|entry| matches!(entry, Operator::Named(name) if name == "*"));
+    if has_all {
+        Truth::True
+    } else {
+        is_listed(list, user)
+    }
+}
+
+/// The conditions in the settings.
+pub fn conditions_of(config: &Config) -> impl Iterator<Item = Condition<'_>> {
+    let console = &config.console;
+    let lists = [
+        &config.factors.demanded_of,
+        &config.passkeys.allowed,
+        &console.admins,
+        &console.viewers,
+        &console.help_desk,
+    ];
+    lists.into_iter().flatten().filter_map(Condition::of_entry)
+}
+
+/// Removes the largest attributes until the rest fits into a session, and stores what `conditions` say about them.
+pub fn fit_into_session<'a>(user: &mut Principal, conditions: impl Iterator<Item = Condition<'a>>) {
+    let oversized = find_oversized(user);
+    if oversized.is_empty() {
+        return;
+    }
+    let mut results = vec![String::new(); oversized.len()];
+    let mut seen = BTreeSet::new();
+    for condition in conditions {
+        let place = oversized
+            .iter()
+            .position(|name| name.eq_ignore_ascii_case(condition.attribute));
+        if let Some(stored) = place.and_then(|place| results.get_mut(place))
+            && seen.len() < RESULTS_MAX
+            && seen.insert((place, condition.digest()))
+        {
+            match condition.evaluate(user) {
+                Truth::True => stored.push_str(&(condition.digest() + "+")),
+                Truth::False => stored.push_str(&(condition.digest() + "-")),
+                Truth::Unknown => {}
+            }
+        }
+    }
+    user.attributes
+        .retain(|(name, _)| !oversized.contains(name));
+    for (attribute, results) in oversized.iter().zip(&results) {
+        tracing::warn!(
+            person = user.id,
+            attribute,
+            "this attribute is left out: all attributes of a user can take 32 KiB, because every session carries them"
+        );
+        AuthenticationMut::of(user).add_unknown(Unknown {
+            attribute,
+            cause: UnknownCause::TooLarge,
+            results,
+        });
+    }
+}
+
+fn find_oversized(user: &Principal) -> Vec<String> {
+    let own = user.attributes.iter().filter(|(name, _)| !is_mark(name));
+    let mut sizes: Vec<(usize, &String)> = own
+        .map(|(name, values)| {
+            (
+                name.len() + values.iter().map(String::len).sum::<usize>(),
+                name,
+            )
+        })
+        .collect();
+    sizes.sort_unstable();
+    let mut total = 0;
+    let excess = sizes.into_iter().filter(|(size, _)| {
+        total += size;
+        total > SESSION_ATTRIBUTES_MAX
+    });
+    excess.map(|(_, name)| name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pattern::Extent;
+
+    fn pattern(source: &str) -> Pattern {
+        Pattern::compile(source, Extent::Part, false).unwrap()
+    }
+
+    fn user_in(groups: usize) -> Principal {
+        let groups = (0..groups).map(|n| format!("cn=group-{n},ou=groups,dc=example,dc=edu"));
+        let attributes = vec![
+            ("memberOf".to_owned(), groups.collect()),
+            ("mail".to_owned(), vec!["j@example.edu".to_owned()]),
+        ];
+        Principal {
+            id: "jane".to_owned(),
+            attributes,
+        }
+    }
+
+    #[test]
+    fn rules_see_five_thousand_groups_that_the_session_does_not_keep() {
+        let [last, none, later] = ["=group-4999,", "=guests,", "=group-1,"].map(pattern);
+        let [last, none, later] =
+            [&last, &none, &later].map(|pattern| Condition::matches("MEMBEROF", pattern));
+        let mut jane = user_in(5_000);
+        fit_into_session(&mut jane, [last, none, last].into_iter());
+        assert!(
+            attributes::get(&jane.attributes, "memberOf").is_none()
+                && attributes::get(&jane.attributes, "mail").is_some()
+        );
+        assert_eq!(
+            [last, none, later].map(|condition| condition.evaluate(&jane)),
+            [Truth::True, Truth::False, Truth::Unknown]
+        );
+    }
+
+    #[test]
+    fn a_source_that_is_down_leaves_open_what_the_known_values_do_not_prove() {
+        let [first, other] = ["=group-0,", "=guests,"].map(pattern);
+        for (scope, present, absent) in [
+            ("memberOf", Truth::Unknown, Truth::False),
+            (Unknown::ALL, Truth::Unknown, Truth::Unknown),
+            (Unknown::ABSENT, Truth::False, Truth::Unknown),
+        ] {
+            let mut jane = user_in(1);
+            AuthenticationMut::of(&mut jane)
+                .add_unknown(Unknown::new(scope, UnknownCause::SourceDown));
+            assert_eq!(
+                Condition::matches("memberOf", &first).evaluate(&jane),
+                Truth::True
+            );
+            assert_eq!(
+                Condition::matches("memberOf", &other).evaluate(&jane),
+                present,
+                "{scope}"
+            );
+            assert_eq!(
+                Condition::matches("title", &other).evaluate(&jane),
+                absent,
+                "{scope}"
+            );
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! What a session keeps of an account, and whether the account is still valid later.
+
+use std::time::Duration;
+
+use castor_proto::ticket::Principal;
+use tokio::time::timeout;
+
+use super::Denial;
+use crate::sign_in::Sso;
+use crate::sign_in::request::RequestContext;
+use castor_authn::{AccountState, Admitted, Identity, Rejection};
+use castor_cluster::tickets::Session;
+use castor_services::authentication::{Authentication, AuthenticationMut, Unknown, UnknownCause};
+use castor_services::rules;
+
+/// How long a check waits for a source if it can do without.
+pub(super) const OPTIONAL_CHECK: Duration = Duration::from_secs(1);
+
+/// The user of an account: its attributes, its stable id, and which attributes are unknown.
+pub fn to_principal(account: Admitted) -> Principal {
+    let mut user = account.principal;
+    let mut marks = AuthenticationMut::of(&mut user);
+    marks.clear();
+    if let Some(id) = account.details.identity.id() {
+        marks.set_account_id(id);
+    }
+    for source in &account.without {
+        let cause = if source.is_truncated {
+            UnknownCause::Truncated
+        } else {
+            UnknownCause::SourceDown
+        };
+        let any = if source.changes_values {
+            Unknown::ALL
+        } else {
+            Unknown::ABSENT
+        };
+        let listed = source.attributes.iter().map(String::as_str);
+        for attribute in listed.chain(source.attributes.is_empty().then_some(any)) {
+            marks.add_unknown(Unknown::new(attribute, cause));
+        }
+    }
+    user
+}
+
+/// Removes the attributes that do not fit into a session, after all rules have seen them.
+pub fn fit_into_session(sso: &Sso, user: &mut Principal) {
+    let (config, services) = (sso.config.load(), sso.services.snapshot());
+    let of_services = services.iter().flat_map(|service| service.conditions());
+    rules::fit_into_session(user, rules::conditions_of(&config).chain(of_services));
+}
+
+/// The account of a user who has logged in before; `None` if its source can never be asked, so that the login stands.
+pub(super) async fn check_account(
+    sso: &Sso,
+    user: &Principal,
+    handler: &str,
+) -> Result<Option<Admitted>, Denial> {
+    match sso.authn.check_account(&user.id, handler).await {
+        AccountState::Active(account) => match account.details.identity.id() {
+            Some(id) if Authentication::of(user).is_other_account(id) => {
+                Err(Denial::AccountEnded(Rejection::UnknownUser))
+            }
+            _ => Ok(Some(*account)),
+        },
+        AccountState::Ended(rejection) => Err(Denial::AccountEnded(rejection)),
+        AccountState::Unavailable => Err(Denial::SourceDown),
+        AccountState::CannotBeAsked => Ok(None),
+    }
+}
+
+/// Gives the user of a session the attributes of today. Returns whether an optional source did not answer.
+///
+/// A browser's session falls back to its own attributes during an outage, because the browser gets those too.
+pub(super) async fn reload_attributes(sso: &Sso, session: &mut Session) -> Result<bool, Denial> {
+    let loaded = match session.offline {
+        Some(_) => load_account(sso, session).await?,
+        None => match timeout(OPTIONAL_CHECK, load_account(sso, session)).await {
+            Ok(Err(Denial::SourceDown)) | Err(_) => None,
+            Ok(loaded) => loaded?.filter(|account| !has_silent_source(account)),
+        },
+    };
+    let Some(account) = loaded else {
+        return Ok(false);
+    };
+    let is_incomplete = has_silent_source(&account);
+    let mut user = to_principal(account);
+    AuthenticationMut::of(&mut user).inherit(Authentication::of(&session.tgt.principal));
+    fit_into_session(sso, &mut user);
+    session.tgt.principal.attributes = user.attributes;
+    Ok(is_incomplete)
+}
+
+async fn load_account(sso: &Sso, session: &Session) -> Result<Option<Admitted>, Denial> {
+    let user = &session.tgt.principal;
+    let Some(account) = check_account(sso, user, &session.tgt.handler).await? else {
+        return Ok(None);
+    };
+    // Without the id, these may be the attributes of the next owner of the name.
+    if account.details.identity == Identity::Untold
+        && Authentication::of(user).account_id().is_some()
+    {
+        return Err(Denial::SourceDown);
+    }
+    sso.authn
+        .add_attributes(account)
+        .await
+        .map(Some)
+        .ok_or(Denial::SourceDown)
+}
+
+fn has_silent_source(account: &Admitted) -> bool {
+    account.without.iter().any(|source| !source.is_truncated)
+}
+
+impl RequestContext<'_> {
+    /// The stable id of a user. The name is looked up only if the login did not record one.
+    pub async fn identify(&self, user: &Principal) -> Identity {
+        match Authentication::of(user).account_id() {
+            Some(id) => Identity::Id(id.to_owned()),
+            None => self.sso.authn.identify(&user.id).await,
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Why the gate refuses.
+
+use crate::sign_in::credentials::reason_of;
+use castor_authn::Rejection;
+use castor_cluster::tickets::{Refusal, TicketError};
+use castor_ops::audit::{Reason, Why};
+use castor_services::authentication::UnknownCause;
+use castor_services::factors::Factor;
+
+/// A refusal of the gate. The text is for the audit log.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Denial {
+    /// The service is disabled or expired, or does not allow this request.
+    #[error("closed, or not open to such a request")]
+    ServiceClosed,
+    /// The service was disabled or deleted after the credential was issued.
+    #[error("the service was disabled or deleted after it was issued")]
+    GenerationEnded,
+    /// The definition of the service does not allow this kind of credential.
+    #[error("{0}")]
+    NotPermitted(&'static str),
+    /// The access rules refuse the user.
+    #[error("access refused")]
+    AccessRefused,
+    /// An access rule needs values that the session lacks.
+    #[error("the attribute {attribute} is unknown: {cause}")]
+    UnknownAttribute {
+        /// Its name.
+        attribute: String,
+        /// Why they are missing.
+        cause: UnknownCause,
+    },
+    /// The user needs one of these factors.
+    #[error("needs a second factor")]
+    FactorMissing(Vec<Factor>),
+    /// The service does not accept this session without a new login.
+    #[error("it requires fresh credentials")]
+    LoginRequired,
+    /// The credentials are not those of the session's user.
+    #[error("the session belongs to another user")]
+    OtherUser,
+    /// The account is disabled or gone, or its name belongs to another user now.
+    #[error("the account may not be used: {}", .0.as_str())]
+    AccountEnded(Rejection),
+    /// The account or its attributes cannot be checked now.
+    #[error("the account cannot be checked: a source does not answer")]
+    SourceDown,
+    /// The service ticket or code is not valid.
+    #[error("the ticket or code: {}", .0.as_str())]
+    Ticket(Refusal),
+    /// The token has expired or was revoked.
+    #[error("its grant has ended")]
+    GrantEnded,
+    /// A refresh token was used again after its rotation.
+    #[error("the refresh token was replaced before, so two have it: all its tokens have ended")]
+    TokenReused,
+    /// The user has taken the consent back.
+    #[error("the user has taken the consent back")]
+    ConsentRevoked,
+    /// The session has ended, or the cluster cannot do it now.
+    #[error(transparent)]
+    Cluster(#[from] TicketError),
+}
+
+impl Denial {
+    /// The session has ended.
+    pub const SESSION_ENDED: Self = Self::Cluster(TicketError::SessionEnded);
+    /// This node cannot decide; another one may.
+    pub const UNDECIDED: Self = Self::Cluster(TicketError::NotNow);
+
+    /// Whether the same request may succeed later. The client must keep its credential then.
+    pub fn is_temporary(&self) -> bool {
+        matches!(
+            self,
+            Self::SourceDown | Self::Cluster(TicketError::NotNow | TicketError::Full)
+        )
+    }
+
+    /// The reason for the help desk.
+    pub fn reason(&self) -> Reason {
+        match self {
+            Self::ServiceClosed | Self::GenerationEnded => Reason::Closed,
+            Self::NotPermitted(_) => Reason::GrantNotAllowed,
+            Self::AccessRefused | Self::OtherUser => Reason::AccessRefused,
+            Self::UnknownAttribute { .. } => Reason::UnknownAttribute,
+            Self::FactorMissing(_) => Reason::FactorWanted,
+            Self::LoginRequired => Reason::NotFresh,
+            Self::AccountEnded(rejection) => reason_of(*rejection),
+            Self::Ticket(_) | Self::GrantEnded | Self::TokenReused | Self::ConsentRevoked => {
+                Reason::WrongGrant
+            }
+            Self::Cluster(TicketError::SessionEnded) => Reason::SessionEnded,
+            Self::Cluster(TicketError::Full) => Reason::Full,
+            Self::Cluster(TicketError::TooMany) => Reason::TooManySessions,
+            Self::SourceDown | Self::Cluster(TicketError::NotNow) => Reason::NotNow,
+            Self::Cluster(TicketError::TooLarge | TicketError::Field(_)) => Reason::TooLarge,
+        }
+    }
+
+    /// The same with the details that the reason does not give.
+    pub(super) fn why(&self, service: Option<&str>) -> Why {
+        let why = Why::new(self.reason(), service);
+        match self {
+            Self::UnknownAttribute { .. } | Self::SourceDown => why.saying(&self.to_string()),
+            _ => why,
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The gate between a session and everything that it opens.
+//!
+//! Only this crate can read sessions. A protocol writes a ticket, an assertion, a token or a page from an [`Authorized`],
+//! which only `authorize` makes, so a forgotten check does not compile. `docs/security/rules.md` has the rules.
+//!
+//! | file | subject |
+//! |---|---|
+//! | `authorize` | the one decision, and which check applies to which purpose |
+//! | `mfa` | who needs a second factor, and when one expires |
+//! | `account` | what a session keeps of an account, and later checks of it |
+//! | `create`, `session` | creates sessions; finds them |
+//! | `service_ticket`, `proxy`, `token`, `site` | one file for each kind of credential |
+//! | `program` | logins without a browser |
+
+mod account;
+mod authorize;
+mod create;
+mod denial;
+mod mfa;
+mod program;
+mod proxy;
+mod service_ticket;
+mod session;
+mod site;
+mod token;
+
+pub use account::{fit_into_session, to_principal};
+pub use authorize::Authorized;
+pub use denial::Denial;
+pub use program::{
+    ProgramCredentials, ProgramLogin, ProgramLoginError, RevealedUser, log_in_program,
+};
+pub use proxy::{ProxyGrant, create_proxy_grant, find_proxy_grant, revoke_proxy_grant};
+pub use service_ticket::{
+    ConsumedTicket, Destination, IssuedTicket, NotConsumed, consume, issue_to_program,
+};
+pub use session::{SsoSession, find_session};
+pub use site::{SiteSession, authorize_site, consume_site_ticket};
+pub use token::{
+    ActiveClient, AuthorizedClient, AuthorizedGrant, PresentedToken, TokenOrigin,
+    authorize_access_token, authorize_client, authorize_client_token, end_client_tokens,
+    redeem_code, refresh, revoke,
+};
+
+pub(super) use authorize::accepts_session;
+pub(super) use create::{CreatedSession, NewSession, create_session, end_other_session};
+pub(super) use mfa::{factor_time, is_site};
+pub(super) use service_ticket::{ServiceTicketRequest, issue_service_ticket, take_first_ticket};
+pub(super) use session::look_up;
+
+/// What nodes announce that have the gate. While an older node runs, users would go back and forth between two sets of rules.
+pub(super) const KNOWN_AS: &str = "gate";

@@ -1,0 +1,146 @@
+//! Proxy-granting tickets, and the proxy tickets that they give.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use castor_proto::ticket::TicketId;
+
+use super::authorize::{Purpose, accepts_session, authorize};
+use super::session::{Origin, find_origin};
+use super::{Authorized, ConsumedTicket, Denial, Destination};
+use crate::sign_in::request::RequestContext;
+use castor_cluster::tickets::{ClaimRequest, ProxyGranting, ProxySession, TicketError};
+use castor_services::RegisteredService;
+use castor_services::authentication::{Authentication, AuthenticationMut};
+
+/// Creates the proxy-granting ticket of a validation.
+///
+/// # Errors
+/// The session has ended, or the cluster cannot store it now.
+pub async fn create_proxy_grant(
+    context: &RequestContext<'_>,
+    claim: &ClaimRequest<'_>,
+    ticket: &ConsumedTicket,
+    authorized: &Authorized<'_>,
+    callback: &str,
+) -> Result<ProxyGranting, TicketError> {
+    let service = authorized.user().service();
+    let mut user = ticket.0.session.tgt.principal.clone();
+    AuthenticationMut::of(&mut user).set_proxy_service(service.id);
+    let life = service.lifetimes.proxy_granting_ticket;
+    context
+        .sso
+        .tickets
+        .proxy_granting_ticket(claim, &ticket.0, user, callback, life)
+        .await
+}
+
+/// Destroys one that was not delivered.
+pub async fn revoke_proxy_grant(context: &RequestContext<'_>, id: &TicketId) {
+    if let Err(error) = context.sso.tickets.revoke_proxy_granting_ticket(id).await {
+        tracing::warn!(%error, "a proxy-granting ticket that was not delivered could not be destroyed; it will expire");
+    }
+}
+
+/// A proxy-granting ticket whose session lives.
+pub struct ProxyGrant {
+    ticket: ProxySession,
+    origin: Origin,
+}
+
+/// Looks one up.
+///
+/// # Errors
+/// It has ended, or this node cannot tell.
+pub async fn find_proxy_grant(
+    context: &RequestContext<'_>,
+    id: &TicketId,
+) -> Result<ProxyGrant, Denial> {
+    let ticket = context
+        .sso
+        .tickets
+        .proxy_session(id, context.retry())
+        .await?
+        .ok_or(Denial::SESSION_ENDED)?;
+    let origin = find_origin(context, ticket.session).await?;
+    if origin.is_browser_idle {
+        return Err(Denial::SESSION_ENDED);
+    }
+    Ok(ProxyGrant { ticket, origin })
+}
+
+impl ProxyGrant {
+    /// The user name at Castor, for the audit log.
+    pub fn user_name(&self) -> &str {
+        &self.origin.login.tgt.principal.id
+    }
+
+    /// Issues a proxy ticket.
+    ///
+    /// # Errors
+    /// Why there is none. The caller records it.
+    pub async fn issue(
+        &self,
+        context: &RequestContext<'_>,
+        to: Destination<'_>,
+    ) -> Result<TicketId, Denial> {
+        self.check_holder(context)?;
+        let login = &self.origin.login;
+        authorize(
+            context,
+            Cow::Borrowed(login),
+            Arc::clone(to.service),
+            Purpose::Delegation,
+        )?;
+        if !accepts_session(context, login, to.service) {
+            return Err(Denial::LoginRequired);
+        }
+        let (service, life) = (to.service.id, to.service.lifetimes.proxy_ticket);
+        Ok(context
+            .sso
+            .tickets
+            .proxy_ticket(&self.ticket, self.origin.current, to.address, service, life)
+            .await?)
+    }
+
+    /// Checks that the service which holds the ticket may still proxy.
+    ///
+    /// # Errors
+    /// It may not.
+    pub fn check_holder(&self, context: &RequestContext<'_>) -> Result<(), Denial> {
+        let (services, request) = (&context.sso.services, context.access_request());
+        let may_proxy = |service: &RegisteredService| {
+            service.is_open(&request) && service.proxy.allows(&self.ticket.pgt.callback)
+        };
+        let has_ended = |id| services.generations.has_ended(id, self.ticket.created);
+        let is_allowed = match Authentication::of(&self.ticket.pgt.principal).proxy_service() {
+            Some(id) if has_ended(id) => return Err(Denial::GenerationEnded),
+            Some(id) => services
+                .by_id(id)
+                .is_some_and(|service| may_proxy(&service)),
+            // A ticket of release 0.2 does not name its service, so it may be any of those in the session.
+            None => {
+                let may_hold =
+                    |service: &RegisteredService| may_proxy(service) && !has_ended(service.id);
+                let visits = context.sso.tickets.visited(self.origin.current);
+                let visited: Vec<_> = visits
+                    .iter()
+                    .map(|(key, used)| services.of_visit(*key, used))
+                    .collect();
+                let are_open = visited.iter().all(|service| {
+                    service
+                        .as_ref()
+                        .is_some_and(|service| service.is_open(&request))
+                });
+                // The visit may reach this node later than the ticket.
+                visited.iter().flatten().any(|service| may_hold(service))
+                    || are_open && services.snapshot().iter().any(|service| may_hold(service))
+            }
+        };
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(Denial::NotPermitted("the service may not proxy"))
+        }
+    }
+}

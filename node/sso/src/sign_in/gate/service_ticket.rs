@@ -1,0 +1,231 @@
+//! Issues and consumes service tickets. SAML assertions and authorization codes have one too, which puts their service on
+//! the logout list.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use castor_proto::ticket::{Payload, St, TicketId};
+
+use super::authorize::{Authorized, Purpose, accepts_session, authorize};
+use super::create::end_too_many;
+use super::{Denial, ProgramLogin, SsoSession};
+use crate::sign_in::request::{RequestContext, log_ticket};
+use castor_cluster::tickets::{
+    ClaimRequest, Consumed, Granted, Look, Recalled, Refusal, Session, TicketError,
+};
+use castor_ops::audit::{Action, Reason, Why};
+use castor_services::RegisteredService;
+use castor_services::authentication::is_same_user;
+
+/// The service that gets a ticket.
+#[derive(Clone, Copy, Debug)]
+pub struct Destination<'a> {
+    /// What the service calls itself, such as its URL.
+    pub address: &'a str,
+    /// Its definition.
+    pub service: &'a Arc<RegisteredService>,
+}
+
+impl Destination<'_> {
+    pub(super) fn to_ticket(self, from_new_login: bool) -> St {
+        St {
+            service: self.address.to_owned(),
+            registered_service: self.service.id,
+            from_new_login,
+        }
+    }
+
+    /// Records a ticket.
+    pub(super) fn audit_issue(self, context: &RequestContext<'_>, user: &str, ticket: &TicketId) {
+        let masked = ticket.masked();
+        log_ticket(&masked);
+        context.audit(
+            Action::ServiceTicketCreated,
+            Some(user),
+            format!("{masked} for {}", self.address),
+        );
+    }
+
+    /// Records why there is none.
+    pub(super) fn audit_denial(
+        self,
+        context: &RequestContext<'_>,
+        user: &str,
+        denial: Denial,
+    ) -> Denial {
+        let what = format!("{denial}: {}", self.address);
+        context.audit_refusal(
+            Action::ServiceTicketNotCreated,
+            Some(user),
+            what,
+            denial.why(Some(self.address)),
+        );
+        denial
+    }
+}
+
+/// A request for a service ticket.
+#[derive(Clone, Copy)]
+pub(in crate::sign_in) struct ServiceTicketRequest<'a> {
+    pub(in crate::sign_in) to: Destination<'a>,
+    pub(in crate::sign_in) session: &'a Session,
+    /// Whether the user presented credentials for this very ticket.
+    pub(in crate::sign_in) from_new_login: bool,
+}
+
+/// A service ticket, and the decision behind it.
+pub struct IssuedTicket<'a> {
+    /// The ticket.
+    pub id: TicketId,
+    /// The user and the service.
+    pub authorized: Authorized<'a>,
+}
+
+/// Issues a service ticket, and records the result. It asks no directory.
+pub(in crate::sign_in) async fn issue_service_ticket<'a>(
+    context: &RequestContext<'_>,
+    request: ServiceTicketRequest<'a>,
+) -> Result<IssuedTicket<'a>, Denial> {
+    let ServiceTicketRequest {
+        to,
+        session,
+        from_new_login,
+    } = request;
+    let user = session.tgt.principal.id.as_str();
+    let authorized = authorize_user(context, session, to)?;
+    if end_too_many(context, session, Look::BeforeUse).await {
+        let why = Why::new(Reason::TooManySessions, Some(to.address));
+        context.audit_refusal(
+            Action::ServiceTicketNotCreated,
+            Some(user),
+            format!("one session too many: {}", to.address),
+            why,
+        );
+        return Err(Denial::SESSION_ENDED);
+    }
+    let issued = context.sso.tickets.service_ticket(
+        session,
+        to.to_ticket(from_new_login),
+        to.service.lifetimes.service_ticket,
+    );
+    let id = issued
+        .await
+        .map_err(|error| to.audit_denial(context, user, error.into()))?;
+    to.audit_issue(context, user, &id);
+    Ok(IssuedTicket { id, authorized })
+}
+
+/// The same for the ticket that was created together with its session.
+pub(in crate::sign_in) fn take_first_ticket<'a>(
+    context: &RequestContext<'_>,
+    session: &'a Session,
+    to: Destination<'_>,
+    issued: Result<TicketId, TicketError>,
+) -> Result<IssuedTicket<'a>, Denial> {
+    let user = session.tgt.principal.id.as_str();
+    let id = issued.map_err(|error| to.audit_denial(context, user, error.into()))?;
+    let authorized = authorize_user(context, session, to)?;
+    to.audit_issue(context, user, &id);
+    Ok(IssuedTicket { id, authorized })
+}
+
+fn authorize_user<'a>(
+    context: &RequestContext<'_>,
+    session: &'a Session,
+    to: Destination<'_>,
+) -> Result<Authorized<'a>, Denial> {
+    let authorized = authorize(
+        context,
+        Cow::Borrowed(session),
+        Arc::clone(to.service),
+        Purpose::User,
+    );
+    authorized.map_err(|denial| to.audit_denial(context, &session.tgt.principal.id, denial))
+}
+
+/// Issues a service ticket to a program. `fresh` is the login that came with the request, if any.
+///
+/// # Errors
+/// Why there is none. It is recorded.
+pub async fn issue_to_program(
+    context: &RequestContext<'_>,
+    session: &SsoSession,
+    to: Destination<'_>,
+    fresh: Option<&ProgramLogin>,
+) -> Result<TicketId, Denial> {
+    let session = &*session.0;
+    let denial = match fresh {
+        Some(login) => {
+            (!is_same_user(&login.principal, &session.tgt.principal)).then_some(Denial::OtherUser)
+        }
+        None => (!accepts_session(context, session, to.service)).then_some(Denial::LoginRequired),
+    };
+    if let Some(denial) = denial {
+        return Err(to.audit_denial(context, &session.tgt.principal.id, denial));
+    }
+    let request = ServiceTicketRequest {
+        to,
+        session,
+        from_new_login: fresh.is_some(),
+    };
+    Ok(issue_service_ticket(context, request).await?.id)
+}
+
+/// A service or proxy ticket that this request has used up.
+pub struct ConsumedTicket(pub(super) Box<Granted>);
+
+/// Why a ticket was not consumed.
+#[derive(Debug)]
+pub enum NotConsumed {
+    /// It is not valid. This node may still remember it.
+    Refused(Refusal, Option<Recalled>),
+    /// Another node may be able to decide.
+    Undecided,
+}
+
+/// Consumes a ticket.
+///
+/// # Errors
+/// [`NotConsumed`]
+pub async fn consume(
+    context: &RequestContext<'_>,
+    claim: &ClaimRequest<'_>,
+) -> Result<ConsumedTicket, NotConsumed> {
+    let tickets = &context.sso.tickets;
+    match tickets.consume(claim).await {
+        Consumed::Granted(granted) => Ok(ConsumedTicket(granted)),
+        Consumed::Refused(refusal) => Err(NotConsumed::Refused(
+            refusal,
+            tickets.recall(claim.ticket, refusal).await,
+        )),
+        Consumed::Undecided => Err(NotConsumed::Undecided),
+    }
+}
+
+impl ConsumedTicket {
+    /// The content of the ticket itself.
+    pub fn payload(&self) -> &Payload {
+        &self.0.payload
+    }
+
+    /// What the audit log says about it.
+    pub fn describe(&self) -> Recalled {
+        Recalled::from(&*self.0)
+    }
+
+    /// Decides with the definition that is in force now.
+    ///
+    /// # Errors
+    /// Why the service learns nothing. The caller records it with the validation.
+    pub fn authorize(
+        &self,
+        context: &RequestContext<'_>,
+        service: Arc<RegisteredService>,
+    ) -> Result<Authorized<'_>, Denial> {
+        let purpose = match self.0.payload {
+            Payload::Pt(_) => Purpose::Delegation,
+            _ => Purpose::Validation(self.0.created),
+        };
+        authorize(context, Cow::Borrowed(&self.0.session), service, purpose)
+    }
+}

@@ -1,0 +1,95 @@
+//! Finds sessions.
+
+use std::borrow::Cow;
+
+use castor_proto::ticket::{TicketId, TicketKey};
+
+use super::Denial;
+use super::mfa::expire_factors;
+use crate::sign_in::request::RequestContext;
+use castor_cluster::tickets::{Found, Session, Visited};
+use castor_services::RegisteredService;
+use castor_services::authentication::Authentication;
+use castor_services::user_view::UserView;
+
+/// A session, as far as a protocol may know it without [`Authorized`](super::Authorized).
+#[derive(Debug)]
+pub struct SsoSession(pub(super) Box<Session>);
+
+impl SsoSession {
+    /// Its ticket id, which is a credential.
+    pub fn id(&self) -> &TicketId {
+        &self.0.id
+    }
+
+    /// The user name at Castor, for the audit log.
+    pub fn user_name(&self) -> &str {
+        &self.0.tgt.principal.id
+    }
+
+    /// The name of the user at a service, to find out whether a logout request means this session.
+    pub fn name_at<'a>(&'a self, service: &'a RegisteredService) -> UserView<'a> {
+        UserView::name_only(service, &self.0.tgt.principal)
+    }
+
+    /// The services that a logout has to reach.
+    pub fn visits(&self, context: &RequestContext<'_>) -> Visited {
+        context.sso.tickets.untold(&self.0.key())
+    }
+}
+
+/// Looks up the session with this ticket id.
+pub async fn find_session(context: &RequestContext<'_>, id: &TicketId) -> Found<SsoSession> {
+    context.sso.tickets.session(id).await.map(SsoSession)
+}
+
+/// The same for the login pages. The session has only the factors that have not expired.
+pub(in crate::sign_in) async fn look_up(context: &RequestContext<'_>, id: &TicketId) -> Found {
+    context.sso.tickets.session(id).await.map(|mut stored| {
+        let mut session = Cow::Borrowed(&*stored);
+        expire_factors(context, &mut session, context.sso.tickets.now());
+        if let Cow::Owned(expired) = session {
+            *stored = expired;
+        }
+        stored
+    })
+}
+
+/// The sessions behind a token or a proxy-granting ticket.
+pub(super) struct Origin {
+    /// The session in which it was issued. Its login decides what the credential is worth.
+    pub(super) login: Session,
+    /// The session that keeps it alive: the same one, or its successor after the user logged in again.
+    pub(super) current: TicketKey,
+    /// Whether only token refreshes keep that session from its idle timeout.
+    pub(super) is_browser_idle: bool,
+}
+
+/// Finds them, from the session that the credential names.
+pub(super) async fn find_origin(
+    context: &RequestContext<'_>,
+    key: TicketKey,
+) -> Result<Origin, Denial> {
+    let tickets = &context.sso.tickets;
+    let (mut found, mut replaced) = (tickets.session_by_key(key).await, None);
+    if found == Found::Gone {
+        let login = tickets.replaced_session(key).ok_or(Denial::SESSION_ENDED)?;
+        let family = Authentication::of(&login.tgt.principal).family(key);
+        let successor = tickets
+            .sessions_with_aliases(&[family])
+            .pop()
+            .ok_or(Denial::SESSION_ENDED)?;
+        (found, replaced) = (tickets.session(&successor).await, Some(login));
+    }
+    let (current, is_browser_idle) = match found.settle(context.retry()) {
+        Found::Live(session) => (*session, false),
+        Found::Idle(session) => (*session, true),
+        Found::Gone | Found::Unplaced => return Err(Denial::SESSION_ENDED),
+        Found::Undecided => return Err(Denial::UNDECIDED),
+    };
+    Ok(Origin {
+        current: current.key(),
+        login: replaced.unwrap_or(current),
+        is_browser_idle,
+    })
+}

@@ -1,0 +1,581 @@
+//! OAuth grants: codes, refresh tokens, access tokens, and the tokens that clients get for themselves.
+//!
+//! The OIDC provider seals and opens tokens. What one is worth is decided here, at each use.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use castor_proto::ids::WallMs;
+use castor_proto::ticket::{Payload, TicketId, TicketKey};
+use serde::{Deserialize, Serialize};
+
+use super::account::reload_attributes;
+use super::authorize::{Authorized, Purpose, authorize};
+use super::create::create_offline_session;
+use super::session::{Origin, find_origin};
+use super::{Denial, KNOWN_AS};
+use crate::sign_in::request::RequestContext;
+use castor_cluster::tickets::{ClaimRequest, Consumed, Grant, NextToken, Refusal, TicketError};
+use castor_ops::audit::{Action, Reason, Why};
+use castor_services::RegisteredService;
+use castor_services::oidc::{Grant as GrantType, OFFLINE_ACCESS, OPENID, OidcTerms};
+
+/// An OAuth client whose definition is in force, enabled and not expired.
+#[derive(Clone, Debug)]
+pub struct ActiveClient {
+    service: Arc<RegisteredService>,
+    terms: Arc<OidcTerms>,
+}
+
+impl ActiveClient {
+    /// Checks a definition.
+    ///
+    /// # Errors
+    /// [`Denial::ServiceClosed`]: the client can do nothing at any endpoint.
+    pub fn new(
+        context: &RequestContext<'_>,
+        service: Arc<RegisteredService>,
+    ) -> Result<Self, Denial> {
+        let terms = service
+            .oidc
+            .clone()
+            .filter(|_| service.is_active(context.sso.tickets.date_now()));
+        Ok(Self {
+            terms: terms.ok_or(Denial::ServiceClosed)?,
+            service,
+        })
+    }
+
+    /// Its definition.
+    pub fn service(&self) -> &Arc<RegisteredService> {
+        &self.service
+    }
+
+    /// The OAuth part of it.
+    pub fn terms(&self) -> &OidcTerms {
+        &self.terms
+    }
+
+    /// Its `client_id`.
+    pub fn id(&self) -> &str {
+        &self.terms.client_id
+    }
+
+    /// Checks that it may use a grant type with this request.
+    ///
+    /// # Errors
+    /// It may not.
+    pub fn check_grant_type(
+        &self,
+        context: &RequestContext<'_>,
+        kind: GrantType,
+    ) -> Result<(), Denial> {
+        if !self.terms.grants.contains(&kind) {
+            return Err(Denial::NotPermitted(match kind {
+                GrantType::AuthorizationCode => {
+                    "supportedGrantTypes of its definition does not name authorization_code"
+                }
+                GrantType::RefreshToken => "its definition gives no refresh tokens any more",
+                GrantType::ClientCredentials => {
+                    "supportedGrantTypes of its definition does not name client_credentials, or it has no secret"
+                }
+                GrantType::DeviceCode => {
+                    "supportedGrantTypes of its definition does not name device_code"
+                }
+            }));
+        }
+        match self.service.is_open(&context.access_request()) {
+            true => Ok(()),
+            false => Err(Denial::ServiceClosed),
+        }
+    }
+
+    fn check_generation(
+        &self,
+        context: &RequestContext<'_>,
+        origin: TokenOrigin,
+    ) -> Result<(), Denial> {
+        let has_ended = context
+            .sso
+            .services
+            .generations
+            .has_ended(origin.service, origin.issued_at);
+        if has_ended || origin.service != self.service.id {
+            Err(Denial::GenerationEnded)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The service and the ticket time of a grant. Tokens carry it, sealed.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct TokenOrigin {
+    service: i64,
+    issued_at: WallMs,
+}
+
+/// What a genuine token says about itself.
+#[derive(Clone, Copy, Debug)]
+pub struct PresentedToken<'a> {
+    /// Its grant.
+    pub grant: Grant,
+    /// `None` in a token of release 0.2.
+    pub origin: Option<TokenOrigin>,
+    /// The scopes that were permitted and consented to.
+    pub scopes: &'a [String],
+    /// Its own end, if it has one.
+    pub expires_at: Option<WallMs>,
+}
+
+/// A client may have tokens for a user now.
+#[non_exhaustive]
+pub struct AuthorizedGrant {
+    /// The user and the client.
+    pub authorized: Authorized<'static>,
+    /// The grant.
+    pub grant: Grant,
+    /// What its tokens must carry.
+    pub origin: TokenOrigin,
+    /// The scopes of the token that the client still has.
+    pub scopes: Vec<String>,
+    /// When the grant ends. A revocation is not remembered for longer.
+    pub expires_at: WallMs,
+    /// The number of the refresh token that the client gets, if any.
+    pub refresh_number: Option<u64>,
+}
+
+impl AuthorizedGrant {
+    /// Ends the offline session of a grant whose first tokens could not be written.
+    pub async fn discard(self, context: &RequestContext<'_>) {
+        if self.authorized.session().offline.is_some() {
+            // If this fails it expires; no token names it.
+            let _ = context.sso.tickets.end_offline(self.grant.session).await;
+        }
+    }
+}
+
+/// One use of a code or token. It learns the user on the way, for the audit event of a denial.
+struct TokenUse<'a> {
+    context: &'a RequestContext<'a>,
+    client: &'a ActiveClient,
+    user: Option<String>,
+}
+
+impl<'a> TokenUse<'a> {
+    fn new(context: &'a RequestContext<'a>, client: &'a ActiveClient) -> Self {
+        Self {
+            context,
+            client,
+            user: None,
+        }
+    }
+
+    fn audit<T>(&self, action: Action, result: Result<T, Denial>) -> Result<T, Denial> {
+        result.inspect_err(|denial| {
+            let id = self.client.id();
+            let reason = if *denial == Denial::SESSION_ENDED {
+                Reason::WrongGrant
+            } else {
+                denial.reason()
+            };
+            let why = Why::new(reason, Some(id)).saying(&denial.to_string());
+            self.context.audit_refusal(
+                action,
+                self.user.as_deref(),
+                format!("{id}: {denial}"),
+                why,
+            );
+        })
+    }
+
+    fn audit_revocation(&self, cause: &str) {
+        self.context.audit(
+            Action::TokensRevoked,
+            self.user.as_deref(),
+            format!("{}: {cause}", self.client.id()),
+        );
+    }
+
+    /// Finds the sessions of a token, unless something has ended it.
+    async fn find(&mut self, token: PresentedToken<'_>) -> Result<(Origin, TokenOrigin), Denial> {
+        let (sso, now) = (self.context.sso, self.context.sso.tickets.now());
+        if sso.tickets.has_ended(token.grant.key) || token.expires_at.is_some_and(|end| end <= now)
+        {
+            return Err(Denial::GrantEnded);
+        }
+        let found = find_origin(self.context, token.grant.session).await?;
+        let login = &found.login;
+        let user = self.user.insert(login.tgt.principal.id.clone());
+        // The refreshes of other clients do not keep this grant.
+        if found.is_browser_idle
+            && sso
+                .tickets
+                .last_refresh(token.grant)
+                .is_none_or(|last| login.is_idle_since(last, now))
+        {
+            return Err(Denial::SESSION_ENDED);
+        }
+        let origin = token.origin.unwrap_or(TokenOrigin {
+            service: self.client.service.id,
+            issued_at: login.created,
+        });
+        self.client.check_generation(self.context, origin)?;
+        let revoked_at = sso
+            .consents
+            .as_ref()
+            .and_then(|consents| consents.revoked_at(user, self.client.id()));
+        if revoked_at.is_some_and(|date| sso.tickets.date(origin.issued_at) <= date) {
+            return Err(Denial::ConsentRevoked);
+        }
+        if login.offline.is_some() && !self.client.terms.permits(OFFLINE_ACCESS) {
+            return Err(Denial::NotPermitted(
+                "`scopes` of its definition does not name offline_access",
+            ));
+        }
+        Ok((found, origin))
+    }
+
+    /// Decides for a token. Offline sessions always ask for the account, because no login vouches for them.
+    async fn authorize(
+        &mut self,
+        token: PresentedToken<'_>,
+        checks_account: bool,
+    ) -> Result<(AuthorizedGrant, TicketKey), Denial> {
+        let (
+            Origin {
+                mut login, current, ..
+            },
+            origin,
+        ) = self.find(token).await?;
+        let is_offline = login.offline.is_some();
+        let is_incomplete = (is_offline || checks_account)
+            && reload_attributes(self.context.sso, &mut login).await?;
+        let expires_at = login.hard_expiry;
+        let authorized = authorize(
+            self.context,
+            Cow::Owned(login),
+            Arc::clone(&self.client.service),
+            Purpose::Delegation,
+        );
+        // The source that is down may have what is missing.
+        let authorized = authorized.map_err(|denial| {
+            if is_incomplete {
+                Denial::SourceDown
+            } else {
+                denial
+            }
+        })?;
+        let mut scopes = self.client.terms.permitted(token.scopes);
+        scopes.retain(|scope| is_offline || scope != OFFLINE_ACCESS);
+        Ok((
+            AuthorizedGrant {
+                authorized,
+                grant: token.grant,
+                origin,
+                scopes,
+                expires_at,
+                refresh_number: None,
+            },
+            current,
+        ))
+    }
+
+    async fn redeem(
+        &mut self,
+        claim: &ClaimRequest<'_>,
+        scopes: &[String],
+    ) -> Result<AuthorizedGrant, Denial> {
+        let (tickets, client, code) = (&self.context.sso.tickets, self.client, claim.ticket);
+        let granted = match tickets.consume(claim).await {
+            Consumed::Granted(granted) => granted,
+            Consumed::Refused(refusal) => return Err(self.refuse_code(code, refusal).await),
+            Consumed::Undecided => return Err(Denial::UNDECIDED),
+        };
+        let (Payload::St(ticket), Some(grant)) =
+            (&granted.payload, tickets.grant(code, granted.session.key()))
+        else {
+            return Err(Denial::Ticket(Refusal::Unknown));
+        };
+        let origin = Some(TokenOrigin {
+            service: ticket.registered_service,
+            issued_at: granted.created,
+        });
+        let (mut result, _) = self
+            .authorize(
+                PresentedToken {
+                    grant,
+                    origin,
+                    scopes,
+                    expires_at: None,
+                },
+                false,
+            )
+            .await?;
+        if !client.terms.grants.contains(&GrantType::RefreshToken) {
+            return Ok(result);
+        }
+        let usual = self
+            .context
+            .sso
+            .config
+            .load()
+            .oidc
+            .refresh_token_life
+            .as_millis();
+        let life = client
+            .terms
+            .lives
+            .refresh
+            .map_or(usual, |seconds| u64::from(seconds) * 1000);
+        if scopes.iter().any(|scope| scope == OFFLINE_ACCESS)
+            && client.terms.permits(OFFLINE_ACCESS)
+            && tickets.may_go_offline()
+        {
+            let offline =
+                create_offline_session(self.context, code, &granted.session, client.id(), life)
+                    .await?;
+            (result.grant.session, result.expires_at) = (offline.key(), offline.hard_expiry);
+            result.scopes = client.terms.permitted(scopes);
+            result.authorized = authorize(
+                self.context,
+                Cow::Owned(offline),
+                Arc::clone(&client.service),
+                Purpose::Delegation,
+            )?;
+        }
+        if let Err(error) = tickets
+            .begin_grant(code, result.grant.session, client.id(), life)
+            .await
+        {
+            result.discard(self.context).await;
+            return Err(error.into());
+        }
+        Ok(AuthorizedGrant {
+            expires_at: result.expires_at.min(tickets.now() + life),
+            refresh_number: Some(1),
+            ..result
+        })
+    }
+
+    async fn refuse_code(&mut self, code: &TicketId, refusal: Refusal) -> Denial {
+        let tickets = &self.context.sso.tickets;
+        self.user = tickets
+            .recall(code, refusal)
+            .await
+            .and_then(|recalled| recalled.person);
+        // Somebody has a copy of the code, so its tokens end too (RFC 6749, 4.1.2).
+        if refusal == Refusal::Used {
+            match tickets.end_grants_of(code).await {
+                Ok(()) => self.audit_revocation("its code was used again"),
+                Err(error) => tracing::warn!(%error, "tokens of a code that was used twice go on"),
+            }
+        }
+        Denial::Ticket(refusal)
+    }
+
+    async fn refresh(
+        &mut self,
+        token: PresentedToken<'_>,
+        number: u64,
+    ) -> Result<AuthorizedGrant, Denial> {
+        let tickets = &self.context.sso.tickets;
+        let (result, current) = self.authorize(token, true).await?;
+        self.client
+            .check_grant_type(self.context, GrantType::RefreshToken)?;
+        let expires_at = tickets
+            .find_grant(token.grant, self.context.retry())
+            .await?
+            .ok_or(Denial::GrantEnded)?;
+        let next = match self.client.terms.renews_refresh_tokens {
+            true => tickets.refresh(token.grant, number).await?,
+            false => NextToken::Number(number),
+        };
+        let number = match next {
+            NextToken::Number(number) => number,
+            NextToken::Ended => return Err(Denial::GrantEnded),
+            NextToken::Copied => {
+                self.audit_revocation("a refresh token was used again");
+                return Err(Denial::TokenReused);
+            }
+        };
+        // An older node would take this for a use by the browser.
+        if result.authorized.session().offline.is_none()
+            && tickets.is_read_by_all(KNOWN_AS)
+            && let Err(error) = tickets.record_refresh(token.grant, current).await
+        {
+            tracing::debug!(%error, "a refresh does not delay the idle timeout");
+        }
+        Ok(AuthorizedGrant {
+            expires_at,
+            refresh_number: Some(number),
+            ..result
+        })
+    }
+}
+
+/// Consumes the ticket of an authorization code, and begins its grant.
+///
+/// # Errors
+/// Why the client gets no tokens. It is recorded.
+pub async fn redeem_code(
+    context: &RequestContext<'_>,
+    client: &ActiveClient,
+    claim: &ClaimRequest<'_>,
+    scopes: &[String],
+) -> Result<AuthorizedGrant, Denial> {
+    let mut usage = TokenUse::new(context, client);
+    let result = usage.redeem(claim, scopes).await;
+    usage.audit(Action::TokensNotCreated, result)
+}
+
+/// Uses the refresh token with this number. The account, the attributes and the client count as they are now.
+///
+/// # Errors
+/// Why the client gets no tokens. It is recorded. After a temporary denial the token is still valid.
+pub async fn refresh(
+    context: &RequestContext<'_>,
+    client: &ActiveClient,
+    token: PresentedToken<'_>,
+    number: u64,
+) -> Result<AuthorizedGrant, Denial> {
+    let mut usage = TokenUse::new(context, client);
+    let result = usage.refresh(token, number).await;
+    usage.audit(Action::TokensNotCreated, result)
+}
+
+/// Decides for an access token of `client`, at userinfo or introspection.
+///
+/// # Errors
+/// Why it is not valid. It is recorded.
+pub async fn authorize_access_token(
+    context: &RequestContext<'_>,
+    client: &ActiveClient,
+    token: PresentedToken<'_>,
+) -> Result<AuthorizedGrant, Denial> {
+    let mut usage = TokenUse::new(context, client);
+    let result = usage.authorize(token, false).await;
+    Ok(usage.audit(Action::TokenRefused, result)?.0)
+}
+
+/// Ends a grant with all its tokens, at the request of its client.
+///
+/// # Errors
+/// The tokens go on.
+pub async fn revoke(
+    context: &RequestContext<'_>,
+    client: &ActiveClient,
+    grant: Grant,
+) -> Result<(), TicketError> {
+    let mut usage = TokenUse::new(context, client);
+    // A token of the client itself has no session.
+    if grant.session != grant.key {
+        usage.user = find_origin(context, grant.session)
+            .await
+            .ok()
+            .map(|found| found.login.tgt.principal.id);
+    }
+    context.sso.tickets.end_grant(grant).await?;
+    usage.audit_revocation("revoked by the client");
+    Ok(())
+}
+
+/// Ends the offline sessions that a client has of a user, and its newest grant in each other session. Nodes of release 0.2
+/// need that after a consent was taken back, because they do not read [`revoked_at`](crate::consents::Consents::revoked_at).
+pub async fn end_client_tokens(context: &RequestContext<'_>, user: &str, client_id: &str) {
+    let (tickets, services) = (&context.sso.tickets, &context.sso.services);
+    for session in tickets.few_sessions_of(user).collect::<Vec<_>>() {
+        let mut ended = Ok(());
+        if session
+            .offline
+            .as_ref()
+            .is_some_and(|offline| offline.application == client_id)
+        {
+            ended = tickets.end_offline(session.key()).await;
+        }
+        for (key, used) in tickets.visited(session.key()) {
+            if services
+                .of_visit(key, &used)
+                .is_some_and(|service| service.client_id() == Some(client_id))
+                && let Ok(code) = TicketId::parse(&used.ticket)
+            {
+                ended = ended.and(tickets.end_grants_of(&code).await);
+            }
+        }
+        if let Err(error) = ended {
+            tracing::warn!(%error, "tokens go on after a consent was taken back");
+        }
+    }
+}
+
+/// A client may have a token for itself now.
+#[non_exhaustive]
+pub struct AuthorizedClient {
+    /// What the token must carry.
+    pub origin: TokenOrigin,
+    /// Its scopes.
+    pub scopes: Vec<String>,
+}
+
+/// Decides for the `client_credentials` grant.
+///
+/// # Errors
+/// Why the client gets no token. It is recorded.
+pub fn authorize_client(
+    context: &RequestContext<'_>,
+    client: &ActiveClient,
+    requested: &[String],
+) -> Result<AuthorizedClient, Denial> {
+    let origin = TokenOrigin {
+        service: client.service.id,
+        issued_at: context.sso.tickets.now(),
+    };
+    let requested = if requested.is_empty() {
+        &client.terms.scopes
+    } else {
+        requested
+    };
+    TokenUse::new(context, client).audit(
+        Action::TokensNotCreated,
+        check_client(context, client, origin, requested),
+    )
+}
+
+/// Decides for such a token, which was issued at `issued_at`.
+///
+/// # Errors
+/// Why it is not valid. It is recorded.
+pub fn authorize_client_token(
+    context: &RequestContext<'_>,
+    client: &ActiveClient,
+    token: PresentedToken<'_>,
+    issued_at: WallMs,
+) -> Result<AuthorizedClient, Denial> {
+    let tickets = &context.sso.tickets;
+    let origin = token.origin.unwrap_or(TokenOrigin {
+        service: client.service.id,
+        issued_at,
+    });
+    let result = match tickets.has_ended(token.grant.key)
+        || token.expires_at.is_none_or(|end| end <= tickets.now())
+    {
+        true => Err(Denial::GrantEnded),
+        false => client
+            .check_generation(context, origin)
+            .and_then(|()| check_client(context, client, origin, token.scopes)),
+    };
+    TokenUse::new(context, client).audit(Action::TokenRefused, result)
+}
+
+fn check_client(
+    context: &RequestContext<'_>,
+    client: &ActiveClient,
+    origin: TokenOrigin,
+    scopes: &[String],
+) -> Result<AuthorizedClient, Denial> {
+    client.check_grant_type(context, GrantType::ClientCredentials)?;
+    let mut scopes = client.terms.permitted(scopes);
+    // No user has logged in.
+    scopes.retain(|scope| scope != OPENID);
+    Ok(AuthorizedClient { origin, scopes })
+}
