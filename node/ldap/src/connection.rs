@@ -47,7 +47,7 @@ impl Default for Limits {
             answer: Duration::from_secs(5),
             message: 1 << 20,
             answers: 8 << 20,
-            entries: 5_000,
+            entries: 10_000,
         }
     }
 }

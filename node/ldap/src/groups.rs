@@ -10,8 +10,6 @@ use crate::message::{Scope, Search};
 
 /// Entries in one answer: Active Directory returns at most 1,000.
 const PAGE: u16 = 500;
-/// Most groups of one person.
-const GROUPS_MAX: usize = 2_000;
 
 /// Where groups are, and what applications get.
 #[derive(Debug, Clone)]
@@ -29,7 +27,8 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// The names of a person's groups.
+    /// The names of all groups of a user. A search that exceeds the limits of the connection fails, because rules must see
+    /// every group.
     pub(crate) async fn of(
         &self,
         connection: &mut Connection,
@@ -57,7 +56,7 @@ impl Groups {
             let mut fresh = Vec::new();
             let found = connection.search(&search).await;
             for group in found.map_err(Error::of_groups)? {
-                if seen.len() < GROUPS_MAX && seen.insert(folded(&group.dn)) {
+                if seen.insert(folded(&group.dn)) {
                     if self.attribute.is_empty() {
                         names.push(group.dn.clone().into_bytes());
                     } else {

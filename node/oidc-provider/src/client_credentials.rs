@@ -25,7 +25,7 @@ pub(crate) struct ClientToken {
     /// Its start and its end, in ticket time.
     pub(crate) since: u64,
     pub(crate) until: u64,
-    /// `None` in a token of release 0.2.
+    /// `None` in a token of release 0.1.
     #[serde(default)]
     pub(crate) origin: Option<TokenOrigin>,
 }

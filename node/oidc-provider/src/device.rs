@@ -65,7 +65,7 @@ struct DeviceConsent {
     gives: String,
     /// Names this answer.
     ticket: String,
-    /// For the audit log. `None` on a page of release 0.2.
+    /// For the audit log. `None` on a page of release 0.1.
     #[serde(default)]
     user: Option<String>,
 }

@@ -55,7 +55,7 @@ pub(crate) struct AccessToken {
     pub(crate) claims: Vec<String>,
     /// Its end, in ticket time.
     pub(crate) until: u64,
-    /// `None` in a token of release 0.2.
+    /// `None` in a token of release 0.1.
     #[serde(default)]
     pub(crate) origin: Option<TokenOrigin>,
 }
@@ -74,7 +74,7 @@ pub(crate) struct RefreshToken {
     pub(crate) claims: SingleClaims,
     /// Its place in the chain.
     pub(crate) number: u64,
-    /// `None` in a token of release 0.2.
+    /// `None` in a token of release 0.1.
     #[serde(default)]
     pub(crate) origin: Option<TokenOrigin>,
 }

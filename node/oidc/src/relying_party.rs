@@ -262,6 +262,15 @@ mod tests {
         kind: Kind,
         changes: Value,
     ) -> Result<ClaimsSet, Error> {
+        judged_with_key_of(None, (issuer, tenants), kind, changes)
+    }
+
+    fn judged_with_key_of(
+        key_issuer: Option<&str>,
+        (issuer, tenants): (&str, &[String]),
+        kind: Kind,
+        changes: Value,
+    ) -> Result<ClaimsSet, Error> {
         let mut claims = json!({ "iss": ISSUER, "aud": "castor", "sub": "ada", "iat": NOW, "exp": NOW + 60, "nonce": "n" });
         let claims = claims.as_object_mut().unwrap();
         claims.extend(changes.as_object().unwrap().clone());
@@ -272,7 +281,7 @@ mod tests {
             tenants,
             client_id: "castor",
             keys: &[Jwk {
-                issuer: None,
+                issuer: key_issuer.map(str::to_owned),
                 kid: None,
                 key: key.public().clone(),
             }],
@@ -324,6 +333,22 @@ mod tests {
         assert_eq!(of("t2", "t2", &ours), Some(Error::Tenant));
         assert_eq!(of("t2", "t1", &ours), Some(Error::Issuer));
         assert_eq!(of("t1", "t1", &[]), Some(Error::Tenant));
+    }
+
+    #[test]
+    fn a_key_counts_only_for_its_own_issuer() {
+        let is_valid = |key_issuer| {
+            judged_with_key_of(
+                Some(key_issuer),
+                (ISSUER, &[]),
+                Kind::IdToken,
+                json!({ "tid": "example" }),
+            )
+            .is_ok()
+        };
+        assert!(is_valid(ISSUER));
+        assert!(is_valid("https://id.{tenantid}.edu"));
+        assert!(!is_valid("https://other.example.edu"));
     }
 
     #[test]

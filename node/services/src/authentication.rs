@@ -3,7 +3,7 @@
 //! A session stores these facts as *marks* among the user's attributes, so that they follow into later sessions and proxy
 //! tickets. This module is the only reader and writer of marks, and no source of attributes can set one.
 //!
-//! Marks whose name begins with `castor:` have their data in the name, and no values. Release 0.2 does not know them, but it
+//! Marks whose name begins with `castor:` have their data in the name, and no values. Release 0.1 does not know them, but it
 //! never releases an attribute without values.
 
 use castor_config::FactorsDuo;
@@ -326,6 +326,14 @@ impl<'a> Authentication<'a> {
         let all = self.0.iter().filter_map(|(name, _)| Unknown::parse(name));
         all.filter(covers)
             .max_by_key(|unknown| unknown.results.len())
+    }
+
+    /// Whether an optional source of attributes did not answer.
+    pub fn lacks_source(self) -> bool {
+        self.0
+            .iter()
+            .filter_map(|(name, _)| Unknown::parse(name))
+            .any(|unknown| unknown.cause == UnknownCause::SourceDown)
     }
 
     /// In a proxy-granting ticket: the id of the service that holds it.

@@ -78,9 +78,12 @@ impl Generations {
         });
     }
 
-    /// Begins to watch. A service that is disabled now may have been disabled while no node ran, so its generation ends.
+    /// Begins to watch. A service that is disabled now may have been disabled while no node ran, so its generation ends. Not if it
+    /// has ended before: then this node may only have an old file.
     pub(crate) fn start(&self, now: Box<dyn Fn() -> WallMs + Send>, definitions: &Definitions<'_>) {
+        let known = self.ends.load();
         let enabled = holders(definitions)
+            .filter(|service| !known.contains_key(&service.id))
             .map(|service| (service.id, None))
             .collect();
         *self.watch.lock().unwrap_or_else(PoisonError::into_inner) = Some(Watch { now, enabled });
@@ -108,6 +111,12 @@ impl Generations {
             .extract_if(.., has_ended)
             .map(|(id, _)| (id, now()))
             .collect();
+        for service in ends.keys() {
+            tracing::info!(
+                service,
+                "a service is disabled or deleted, so its tokens have ended"
+            );
+        }
         self.merge(&ends);
         for service in holders(definitions).filter(|service| service.access.is_enabled()) {
             enabled.insert(

@@ -49,7 +49,7 @@ pub(super) fn merge(documents: &Documents, services: &Registry) -> Option<Change
     })
 }
 
-/// Does both as long as the node runs. A node of release 0.2 refuses the document, so it is written after the upgrade.
+/// Does both as long as the node runs. A node of release 0.1 refuses the document, so it is written after the upgrade.
 pub(super) async fn follow(documents: Documents, services: Arc<Registry>, rng: Rng) {
     let mut changes = documents.changes();
     documents.caught_up().await;

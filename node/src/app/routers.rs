@@ -114,9 +114,7 @@ impl Routers {
         let over_tcp = for_operators(Access::over_tcp(config.ops.token.as_ref()));
         let account = Account::new(Arc::clone(&sso), admin.clone())
             .map_err(|error| AppError::failed(error.to_string()))?;
-        let protocols = castor_cas::router(&sso)
-            .merge(shared.saml.router(&sso))
-            .merge(shared.oidc.router(&sso));
+        let protocols = protocol_routes(&sso, shared);
         let others = protocols.merge(console.router()).merge(account.router());
         let body_limit = DefaultBodyLimit::max(config.http.max_body.0);
         Ok(Self {
@@ -129,6 +127,12 @@ impl Routers {
             health,
         })
     }
+}
+
+fn protocol_routes(sso: &Arc<Sso>, shared: &Shared) -> Router {
+    castor_cas::router(sso)
+        .merge(shared.saml.router(sso))
+        .merge(shared.oidc.router(sso))
 }
 
 fn build_health(shared: &Shared) -> Health {

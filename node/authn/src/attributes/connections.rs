@@ -53,10 +53,10 @@ impl DatabaseAddress {
                 "url: {says}, such as postgresql://castor@db.example.edu/hr"
             ))
         };
-        let Some((scheme, rest)) = Url::parse(url).map(|url| (url.scheme(), url.without_scheme()))
-        else {
+        let Some(parts) = Url::parse(url) else {
             return wrong("is no address of a database: give one");
         };
+        let (scheme, rest) = (parts.scheme(), parts.without_scheme());
         if !["postgresql", "postgres", "mysql", "mariadb"].contains(&scheme) {
             return wrong(
                 "begins with neither postgresql:// nor mysql://: other databases cannot be asked; give one",
@@ -114,11 +114,8 @@ impl DatabaseAddress {
                 (Self::MySql(Box::new(options)), is_local)
             }
         };
-        if settings.tls || is_local {
-            Ok(place)
-        } else {
-            Err("tls: can be false for a database of this machine only".to_owned())
-        }
+        let is_allowed = (settings.tls || is_local).then_some(place);
+        is_allowed.ok_or_else(|| "tls: can be false for a database of this machine only".to_owned())
     }
 
     /// Connects to the first address that answers. The certificate must have the name nevertheless.

@@ -153,27 +153,31 @@ impl Tickets {
             key_id: Some(key_id),
             fields: offline.to_fields()?,
         };
-        let session = begun(self.handle.create(new).await?)?;
-        self.end_oldest_offline(&session, application).await;
-        Ok(session)
+        begun(self.handle.create(new).await?)
     }
 
-    /// Applications forget tokens, and ask for others. So only the newest sessions that they have of one person stay.
-    async fn end_oldest_offline(&self, session: &Session, application: &str) {
+    /// Applications forget tokens, and ask for others. So only the newest sessions that they have of one user stay.
+    /// Returns how many it has ended.
+    pub async fn end_oldest_offline(&self, user: &str, application: &str) -> usize {
         let store = self.handle.store();
         let is_its_own = |key: &TicketKey| {
             let found = store.find(key);
             let offline = found.and_then(|found| Offline::of(&found.body.fields));
             offline.is_some_and(|offline| offline.application == application)
         };
-        let mut own = store.sessions_of(&session.tgt.principal.id);
+        let mut own = store.sessions_of(user);
         own.retain(is_its_own);
         let excess = own.len().saturating_sub(OFFLINE_MAX);
+        let mut ended = 0;
         for key in own.into_iter().take(excess) {
-            if let Err(error) = self.end_offline(key).await {
-                tracing::warn!(%error, application, "an old session of the application goes on");
+            match self.end_offline(key).await {
+                Ok(()) => ended += 1,
+                Err(error) => {
+                    tracing::warn!(%error, application, "an old session of the application goes on")
+                }
             }
         }
+        ended
     }
 
     /// Lets a grant have refresh tokens. Its first one has the number 1. `application` tells operators who has it. Returns when

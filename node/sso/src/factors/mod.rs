@@ -106,6 +106,16 @@ pub enum Shown {
     NotNow,
 }
 
+impl Shown {
+    /// When the bypass code ends, if it was one.
+    pub(crate) fn bypass_code_end(self) -> Option<u64> {
+        match self {
+            Self::DayPass { until } => Some(until),
+            _ => None,
+        }
+    }
+}
+
 /// The author of changes that nobody has asked for.
 const CASTOR: &str = "castor";
 

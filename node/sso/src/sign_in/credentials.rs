@@ -5,11 +5,12 @@ use zeroize::Zeroizing;
 
 use super::gate;
 use super::request::RequestContext;
+use castor_authn::attributes::IncompleteSource;
 use castor_authn::credential::{CredentialError, PASSWORD_MAX};
 use castor_authn::throttle::Attempt;
 use castor_authn::{
-    AccountDetails, Admitted, Credential, Decision, NewPassword, Notice, Rejection, Throttled,
-    Weakness,
+    AccountDetails, Admitted, Credential, Decision, Identity, NewPassword, Notice, Rejection,
+    Throttled, Weakness,
 };
 use castor_ops::audit::{Action, Reason, Why};
 use castor_web::pages::AccountState;
@@ -77,23 +78,7 @@ impl RequestContext<'_> {
             } => {
                 self.sso.throttle.learn(username);
                 attempt.accepted().await;
-                let mut what = format!("{handler}: accepted");
-                if !without.is_empty() {
-                    let names: Vec<&str> = without.iter().map(|source| source.name).collect();
-                    what.push_str(&format!(", without attributes of {}", names.join(", ")));
-                }
-                self.audit(Action::AuthenticationSuccess, Some(&principal.id), what);
-                let details = AccountDetails {
-                    identity,
-                    ..AccountDetails::default()
-                };
-                let mut principal = gate::to_principal(Admitted {
-                    principal,
-                    details,
-                    handler,
-                    without,
-                });
-                gate::fit_into_session(self.sso, &mut principal);
+                let principal = self.accept_account(principal, identity, handler, without);
                 CredentialResult::Accepted {
                     principal,
                     handler,
@@ -127,6 +112,39 @@ impl RequestContext<'_> {
                 CredentialResult::NotNow
             }
         }
+    }
+
+    /// Records a right password, and returns the user for a session.
+    fn accept_account(
+        &self,
+        principal: Principal,
+        identity: Identity,
+        handler: &'static str,
+        without: Vec<IncompleteSource>,
+    ) -> Principal {
+        let details = AccountDetails {
+            identity,
+            ..AccountDetails::default()
+        };
+        let account = Admitted {
+            principal,
+            details,
+            handler,
+            without,
+        };
+        let mut what = format!("{}: accepted", account.handler);
+        if !account.without.is_empty() {
+            let names: Vec<&str> = account.without.iter().map(|source| source.name).collect();
+            what.push_str(&format!(", without attributes of {}", names.join(", ")));
+        }
+        self.audit(
+            Action::AuthenticationSuccess,
+            Some(&account.principal.id),
+            what,
+        );
+        let mut principal = gate::to_principal(account);
+        gate::fit_into_session(self.sso, &mut principal);
+        principal
     }
 
     async fn record_not_now(&self, username: &str, at: Option<&str>, cause: &str) {

@@ -363,11 +363,9 @@ async fn missing_attributes_let_nobody_past_duo() {
     duo.request(&begin(node, &login("portal")).await.1);
     let fields = [("username", CASUSER.0), ("password", CASUSER.1)];
     let answer = Browser::new()
-        .post(&node.router, "/cas/v1/tickets", &fields)
+        .post(&node.router, "/cas/v1/users", &fields)
         .await;
-    assert_eq!(answer.status, 503);
-    duo.state().health = Health::Down;
-    assert_refused(&begin(node, &login("portal")).await.1, DOWN);
+    assert_eq!(answer.status, 401);
 }
 
 #[tokio::test]

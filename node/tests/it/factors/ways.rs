@@ -320,7 +320,7 @@ async fn who_is_let_off_on_campus_is_asked_at_home() {
 }
 
 #[tokio::test]
-async fn while_attributes_may_be_missing_whoever_has_a_factor_shows_it() {
+async fn while_the_attribute_of_a_trigger_is_unknown_everybody_needs_a_factor() {
     // It takes connections and says nothing.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let source = format!(
@@ -340,13 +340,25 @@ async fn while_attributes_may_be_missing_whoever_has_a_factor_shows_it() {
     let (asked, _) = with_password(&mut browser(), node, LOGIN, CASUSER).await;
     assert!(asked.body.contains(ASKS), "{asked:?}");
     let (answer, _) = with_password(&mut browser(), node, LOGIN, PROFESSOR).await;
-    assert!(answer.ticket().is_some(), "{answer:?}");
-    for ((name, password), status) in [(CASUSER, 503), (PROFESSOR, 201)] {
+    assert!(
+        answer.body.contains("Set up your second factor"),
+        "{answer:?}"
+    );
+    for (name, password) in [CASUSER, PROFESSOR] {
         let fields = [("username", name), ("password", password)];
         let created = rest(node, "/cas/v1/tickets", &fields, "192.0.2.1").await;
-        assert_eq!(created.status, status, "{created:?}");
-        let is_told = created.body.contains("'gauthotp'");
-        assert_eq!(is_told, status == 503, "{created:?}");
+        let session = created.header("location").rsplit('/').next().unwrap();
+        let refused = rest(
+            node,
+            &format!("/cas/v1/tickets/{session}"),
+            &[("service", PORTAL)],
+            "192.0.2.1",
+        )
+        .await;
+        assert!(
+            refused.status == 403 && refused.body.contains("'gauthotp'"),
+            "{refused:?}"
+        );
     }
 }
 

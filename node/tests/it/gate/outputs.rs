@@ -319,7 +319,12 @@ impl World {
         )
     }
 
-    async fn get_code(&self, user: &mut User, service: Service, scopes: &str) -> Option<String> {
+    pub(super) async fn get_code(
+        &self,
+        user: &mut User,
+        service: Service,
+        scopes: &str,
+    ) -> Option<String> {
         parameter(
             &self.browse(user, &authorize_path(service, scopes)).await.1,
             "code",

@@ -403,6 +403,17 @@ async fn an_application_whose_definition_is_gone_or_disabled_proxies_no_more() {
     }
     registry.replace(Snapshot::new(before));
     let answer = ask(&cluster, 0, &path).await;
+    assert!(
+        element(&answer.body, "proxyTicket").is_none(),
+        "it stays ended"
+    );
+    let pgt = granted(&cluster, &application, &mut person).await;
+    let answer = ask(
+        &cluster,
+        0,
+        &format!("/proxy?pgt={pgt}&targetService={BACK_END}"),
+    )
+    .await;
     assert!(element(&answer.body, "proxyTicket").is_some(), "{answer:?}");
 }
 

@@ -60,7 +60,7 @@ pub(super) fn read(
         issuer: fields.web_url("idTokenIssuer"),
         key_file,
     };
-    if terms.scopes.is_empty() && terms.grants.contains(&Grant::RefreshToken) {
+    if has_openid && terms.scopes.is_empty() && terms.grants.contains(&Grant::RefreshToken) {
         let says = "is empty, so refresh tokens end with the SSO session. To permit `offline_access`, list it with the other scopes";
         fields.warn_at("scopes", says);
     }

@@ -11,7 +11,7 @@ use crate::sign_in::request::RequestContext;
 use castor_authn::{AccountState, Admitted, Identity, Rejection};
 use castor_cluster::tickets::Session;
 use castor_services::authentication::{Authentication, AuthenticationMut, Unknown, UnknownCause};
-use castor_services::rules;
+use castor_services::{attributes, rules};
 
 /// How long a check waits for a source if it can do without.
 pub(super) const OPTIONAL_CHECK: Duration = Duration::from_secs(1);
@@ -19,11 +19,7 @@ pub(super) const OPTIONAL_CHECK: Duration = Duration::from_secs(1);
 /// The user of an account: its attributes, its stable id, and which attributes are unknown.
 pub fn to_principal(account: Admitted) -> Principal {
     let mut user = account.principal;
-    let mut marks = AuthenticationMut::of(&mut user);
-    marks.clear();
-    if let Some(id) = account.details.identity.id() {
-        marks.set_account_id(id);
-    }
+    let mut unknown = Vec::new();
     for source in &account.without {
         let cause = if source.is_truncated {
             UnknownCause::Truncated
@@ -35,10 +31,29 @@ pub fn to_principal(account: Admitted) -> Principal {
         } else {
             Unknown::ABSENT
         };
-        let listed = source.attributes.iter().map(String::as_str);
-        for attribute in listed.chain(source.attributes.is_empty().then_some(any)) {
-            marks.add_unknown(Unknown::new(attribute, cause));
-        }
+        let could_set = |name: &&str| {
+            source.changes_values
+                || source.is_truncated
+                || attributes::get(&user.attributes, name).is_none()
+        };
+        let listed = source
+            .attributes
+            .iter()
+            .map(String::as_str)
+            .filter(could_set);
+        unknown.extend(
+            listed
+                .chain(source.attributes.is_empty().then_some(any))
+                .map(|name| Unknown::new(name, cause)),
+        );
+    }
+    let mut marks = AuthenticationMut::of(&mut user);
+    marks.clear();
+    if let Some(id) = account.details.identity.id() {
+        marks.set_account_id(id);
+    }
+    for attribute in unknown {
+        marks.add_unknown(attribute);
     }
     user
 }

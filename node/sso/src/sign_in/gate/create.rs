@@ -11,10 +11,9 @@ use super::mfa::factor_time;
 use super::{Denial, Destination};
 use crate::sign_in::request::RequestContext;
 use crate::slo::{Reason, SessionEnd, Slo};
-use castor_authn::Rejection;
 use castor_cluster::tickets::{Earlier, Look, Session, SessionStart, TicketError, Tickets};
 use castor_ops::audit::{Action, Audit, Event};
-use castor_services::authentication::{Authentication, AuthenticationMut, Method, is_same_user};
+use castor_services::authentication::{Authentication, AuthenticationMut, is_same_user};
 use castor_services::definition::Lifetimes;
 
 /// A user who has passed every step of a login.
@@ -55,45 +54,50 @@ pub(in crate::sign_in) async fn create_session(
     let who = new.principal.id.clone();
     // Only a session of the same user counts for the limit.
     let replaces = replaces.filter(|old| is_same_user(&old.tgt.principal, &new.principal));
-    let created = async {
-        recheck_account(context, &new, replaces.is_some() && new.earlier.is_some()).await?;
-        end_previous_owner(context, &new.principal).await;
-        Ok(create_within_limit(context, new, replaces, at).await?)
-    };
-    created.await.inspect_err(|denial: &Denial| {
-        let why = denial.why(at.map(|at| at.address));
-        context.audit_refusal(
-            Action::TicketGrantingTicketNotCreated,
-            Some(&who),
-            denial.to_string(),
-            why,
-        );
-    })
+    if !new.is_account_checked {
+        recheck_account(
+            context,
+            &new.principal,
+            new.handler,
+            replaces.is_some() && new.earlier.is_some(),
+        )
+        .await?;
+    }
+    end_previous_owner(context, &new.principal).await;
+    let created = create_within_limit(context, new, replaces, at)
+        .await
+        .map_err(Denial::from);
+    created.inspect_err(|denial| audit_denial(context, &who, at.map(|at| at.address), denial))
 }
 
-/// The account may have been disabled while a page was open. A step-up goes on during an outage, as its session does.
-async fn recheck_account(
+/// Checks an account that may have been disabled while a page was open, and records a refusal. A step-up goes on during an
+/// outage, as its session does.
+pub(in crate::sign_in) async fn recheck_account(
     context: &RequestContext<'_>,
-    new: &NewSession,
+    user: &Principal,
+    handler: &str,
     is_step_up: bool,
 ) -> Result<(), Denial> {
-    if new.is_account_checked {
-        return Ok(());
-    }
-    let check = check_account(context.sso, &new.principal, new.handler);
-    let account = match is_step_up {
+    let check = check_account(context.sso, user, handler);
+    let result = match is_step_up {
         true => match timeout(OPTIONAL_CHECK, check).await {
-            Ok(Err(Denial::SourceDown)) | Err(_) => None,
-            Ok(checked) => checked?,
+            Ok(Err(Denial::SourceDown)) | Err(_) => Ok(None),
+            Ok(checked) => checked,
         },
-        false => check.await?,
+        false => check.await,
     };
-    // The help desk may have reset a stolen password.
-    let is_by_password = Authentication::of(&new.principal).method() == Method::Password;
-    match account.is_some_and(|account| is_by_password && account.details.must_change) {
-        true => Err(Denial::AccountEnded(Rejection::MustChange)),
-        false => Ok(()),
-    }
+    result
+        .map(drop)
+        .inspect_err(|denial| audit_denial(context, &user.id, None, denial))
+}
+
+fn audit_denial(context: &RequestContext<'_>, user: &str, service: Option<&str>, denial: &Denial) {
+    context.audit_refusal(
+        Action::TicketGrantingTicketNotCreated,
+        Some(user),
+        denial.to_string(),
+        denial.why(service),
+    );
 }
 
 /// Ends the sessions and tokens of the user who had this name before.
@@ -103,7 +107,17 @@ async fn end_previous_owner(context: &RequestContext<'_>, user: &Principal) {
     };
     let is_foreign =
         |session: &Session| Authentication::of(&session.tgt.principal).is_other_account(id);
-    let mut sessions = context.sso.tickets.few_sessions_of(&user.id).peekable();
+    let has_id = |session: &Session| {
+        Authentication::of(&session.tgt.principal)
+            .account_id()
+            .is_some()
+    };
+    let mut sessions = context
+        .sso
+        .tickets
+        .few_sessions_of(&user.id)
+        .filter(has_id)
+        .peekable();
     // If the newest one is the user's own, its login has done this.
     if sessions.peek().is_some_and(is_foreign) {
         for session in sessions.filter(is_foreign).collect::<Vec<_>>() {
@@ -165,11 +179,19 @@ pub(super) async fn create_offline_session(
     let mut user = parent.tgt.principal.clone();
     AuthenticationMut::of(&mut user).set_factor_time(factor_time(parent));
     let life_ms = life_ms.min(bypass_code_left(context, &user).unwrap_or(u64::MAX));
-    context
-        .sso
-        .tickets
+    let tickets = &context.sso.tickets;
+    let session = tickets
         .go_offline(code, parent, user, client_id, life_ms)
-        .await
+        .await?;
+    let user = &session.tgt.principal.id;
+    for _ in 0..tickets.end_oldest_offline(user, client_id).await {
+        context.audit(
+            Action::TokensRevoked,
+            Some(user),
+            format!("{client_id}: one offline session too many"),
+        );
+    }
+    Ok(session)
 }
 
 async fn create_within_limit(

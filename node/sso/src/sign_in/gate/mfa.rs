@@ -84,7 +84,12 @@ impl RequestContext<'_> {
                 .or(registered.and_then(RegisteredService::sign_in_protocol)),
         };
         let mut rule = general(&config.factors, principal, &entry);
-        if policy.of_owners && self.is_guarded(&principal.id) {
+        // An older node would take unknown attributes for absent ones, and skip an MFA trigger.
+        let is_misread = || {
+            Authentication::of(principal).lacks_source()
+                && !self.sso.tickets.is_read_by_all(KNOWN_AS)
+        };
+        if (policy.of_owners || is_misread()) && self.is_guarded(&principal.id) {
             rule = Why::General;
         }
         let Demand { mut wanted, why } = policy.judge(principal, rule);

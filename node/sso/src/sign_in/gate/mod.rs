@@ -43,7 +43,9 @@ pub use token::{
 };
 
 pub(super) use authorize::accepts_session;
-pub(super) use create::{CreatedSession, NewSession, create_session, end_other_session};
+pub(super) use create::{
+    CreatedSession, NewSession, create_session, end_other_session, recheck_account,
+};
 pub(super) use mfa::{factor_time, is_site};
 pub(super) use service_ticket::{ServiceTicketRequest, issue_service_ticket, take_first_ticket};
 pub(super) use session::look_up;

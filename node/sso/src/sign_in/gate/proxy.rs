@@ -118,7 +118,7 @@ impl ProxyGrant {
             Some(id) => services
                 .by_id(id)
                 .is_some_and(|service| may_proxy(&service)),
-            // A ticket of release 0.2 does not name its service, so it may be any of those in the session.
+            // A ticket of release 0.1 does not name its service, so it may be any of those in the session.
             None => {
                 let may_hold =
                     |service: &RegisteredService| may_proxy(service) && !has_ended(service.id);

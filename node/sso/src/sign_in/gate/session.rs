@@ -8,6 +8,7 @@ use super::Denial;
 use super::mfa::expire_factors;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{Found, Session, Visited};
+use castor_replication::driver::Readiness;
 use castor_services::RegisteredService;
 use castor_services::authentication::Authentication;
 use castor_services::user_view::UserView;
@@ -75,11 +76,13 @@ pub(super) async fn find_origin(
     if found == Found::Gone {
         let login = tickets.replaced_session(key).ok_or(Denial::SESSION_ENDED)?;
         let family = Authentication::of(&login.tgt.principal).family(key);
-        let successor = tickets
-            .sessions_with_aliases(&[family])
-            .pop()
-            .ok_or(Denial::SESSION_ENDED)?;
-        (found, replaced) = (tickets.session(&successor).await, Some(login));
+        found = match tickets.sessions_with_aliases(&[family]).pop() {
+            Some(successor) => tickets.session(&successor).await,
+            None if tickets.reaches_all() && tickets.readiness() == Readiness::Ready => Found::Gone,
+            // Only another node may have the successor.
+            None => Found::Unplaced,
+        };
+        replaced = Some(login);
     }
     let (current, is_browser_idle) = match found.settle(context.retry()) {
         Found::Live(session) => (*session, false),

@@ -18,6 +18,7 @@ use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{ClaimRequest, Consumed, Grant, NextToken, Refusal, TicketError};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
+use castor_services::authentication::Authentication;
 use castor_services::oidc::{Grant as GrantType, OFFLINE_ACCESS, OPENID, OidcTerms};
 
 /// An OAuth client whose definition is in force, enabled and not expired.
@@ -90,6 +91,21 @@ impl ActiveClient {
         }
     }
 
+    /// In milliseconds.
+    fn refresh_token_life(&self, context: &RequestContext<'_>) -> u64 {
+        let usual = context
+            .sso
+            .config
+            .load()
+            .oidc
+            .refresh_token_life
+            .as_millis();
+        self.terms
+            .lives
+            .refresh
+            .map_or(usual, |seconds| u64::from(seconds) * 1000)
+    }
+
     fn check_generation(
         &self,
         context: &RequestContext<'_>,
@@ -120,7 +136,7 @@ pub struct TokenOrigin {
 pub struct PresentedToken<'a> {
     /// Its grant.
     pub grant: Grant,
-    /// `None` in a token of release 0.2.
+    /// `None` in a token of release 0.1.
     pub origin: Option<TokenOrigin>,
     /// The scopes that were permitted and consented to.
     pub scopes: &'a [String],
@@ -315,22 +331,12 @@ impl<'a> TokenUse<'a> {
         if !client.terms.grants.contains(&GrantType::RefreshToken) {
             return Ok(result);
         }
-        let usual = self
-            .context
-            .sso
-            .config
-            .load()
-            .oidc
-            .refresh_token_life
-            .as_millis();
-        let life = client
-            .terms
-            .lives
-            .refresh
-            .map_or(usual, |seconds| u64::from(seconds) * 1000);
+        let life = client.refresh_token_life(self.context);
         if scopes.iter().any(|scope| scope == OFFLINE_ACCESS)
             && client.terms.permits(OFFLINE_ACCESS)
             && tickets.may_go_offline()
+// A login while Duo is down must not last for weeks.
+&& !Authentication::of(&granted.session.tgt.principal).has_duo_waiver(client.service.id)
         {
             let offline =
                 create_offline_session(self.context, code, &granted.session, client.id(), life)
@@ -480,7 +486,7 @@ pub async fn revoke(
     Ok(())
 }
 
-/// Ends the offline sessions that a client has of a user, and its newest grant in each other session. Nodes of release 0.2
+/// Ends the offline sessions that a client has of a user, and its newest grant in each other session. Nodes of release 0.1
 /// need that after a consent was taken back, because they do not read [`revoked_at`](crate::consents::Consents::revoked_at).
 pub async fn end_client_tokens(context: &RequestContext<'_>, user: &str, client_id: &str) {
     let (tickets, services) = (&context.sso.tickets, &context.sso.services);

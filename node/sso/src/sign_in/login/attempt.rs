@@ -71,7 +71,7 @@ pub(super) struct Half {
     /// The browser was sent to Duo.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) at_duo: Option<AtDuo>,
-    /// The ticket time at which the login must be complete. No answer extends it. Release 0.2 does not set it.
+    /// The ticket time at which the login must be complete. No answer extends it. Release 0.1 does not set it.
     #[serde(default)]
     pub(super) deadline: Option<WallMs>,
     /// The page carries it.

@@ -12,7 +12,7 @@ use super::duo::Waiting;
 use super::let_in::{Authenticated, PageBefore, Wishes};
 use crate::factors::kinds::{self, Answer, Asking};
 use crate::factors::{Factors, Record, Shown};
-use crate::sign_in::gate::accepts_session;
+use crate::sign_in::gate::{accepts_session, recheck_account};
 use crate::sign_in::refused_factor::{self, ShownFactor};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_cluster::tickets::Earlier;
@@ -94,16 +94,19 @@ impl RequestContext<'_> {
             };
             return Box::pin(self.send_to_duo(waiting)).await;
         }
+        // Before the answer registers a factor, or uses up a recovery code.
+        if let Err(denial) =
+            recheck_account(self, &half.principal(), &half.handler, earlier.is_some()).await
+        {
+            return self.deny(asked, &denial);
+        }
         let shown = self.judge_factor((&factors, &record), &half, factor, &proof);
         let shown = shown.await;
         let judged = (proof.text.as_str(), shown);
         self.tell_of_code((&record, &half.attributes), judged, &proof.attempt);
         match shown {
             Shown::Right | Shown::DayPass { .. } => {
-                let lent_until = match shown {
-                    Shown::DayPass { until } => Some(until),
-                    _ => None,
-                };
+                let lent_until = shown.bypass_code_end();
                 let right = Right {
                     factor,
                     // *Security*: the browser would be let in after the pass has ended.
@@ -288,7 +291,7 @@ impl RequestContext<'_> {
                     until,
                 });
         AuthenticationMut::of(&mut known.principal).set_factor(right.factor.id(), proof);
-        known.told = right.told;
+        (known.told, known.is_account_checked) = (right.told, true);
         let mut response = self.let_in(asked, known).await;
         if half.setup.is_some() {
             // The next set-up has another secret.

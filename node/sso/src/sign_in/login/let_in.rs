@@ -74,15 +74,8 @@ const OFFER: PageBefore = PageBefore::Factor(FactorNotice::Passkey);
 impl RequestContext<'_> {
     /// Starts the session of a user who has shown everything that is needed, and goes on.
     pub(super) async fn let_in(&self, asked: &LoginRequest, known: Authenticated) -> Response {
-        let Authenticated {
-            principal,
-            handler,
-            wishes,
-            is_account_checked,
-            earlier,
-            told,
-        } = known;
-        let who = principal.id.clone();
+        let (handler, wishes, earlier) = (known.handler, known.wishes, known.earlier);
+        let (principal, told) = (known.principal, known.told);
         let is_offered = || earlier.is_none() && self.offers_passkey(asked, &principal);
         let told = told.or_else(|| is_offered().then_some(OFFER));
         let earlier = earlier.or_else(|| self.proved_earlier(&principal));
@@ -97,7 +90,7 @@ impl RequestContext<'_> {
         let start = NewSession {
             principal,
             handler,
-            is_account_checked,
+            is_account_checked: known.is_account_checked,
             remember_me: wishes.remember_me,
             lifetimes,
             earlier,
@@ -137,10 +130,7 @@ impl RequestContext<'_> {
                 };
                 self.grant_by_login(asked, target, request, ticket).await
             }
-            (None, _) => {
-                let page = Page::SignedIn { username: who };
-                self.page(StatusCode::OK, &page, &Needs::default())
-            }
+            (None, _) => self.show_signed_in(&session),
         };
         let new_login = match target.filter(|_| (told.is_some() || asks) && is_new) {
             Some(target) => self.keep_new_login(&session, target),
@@ -151,6 +141,15 @@ impl RequestContext<'_> {
         set_cookie(&mut response, self.warn_cookie(wishes.warn, &session));
         set_cookie(&mut response, self.remember_way(&session.tgt.principal));
         response
+    }
+
+    fn show_signed_in(&self, session: &Session) -> Response {
+        let username = session.tgt.principal.id.clone();
+        self.page(
+            StatusCode::OK,
+            &Page::SignedIn { username },
+            &Needs::default(),
+        )
     }
 
     /// The sign-in at another provider with which a session goes on, unless the person has proved there just now who they are.
