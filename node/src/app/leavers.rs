@@ -1,8 +1,9 @@
-//! Ends the sessions of people who were disabled in the users file or removed from it, and the passkeys of the removed ones.
+//! Ends the sessions of people who were disabled, removed or replaced in the users file, and the passkeys of the removed ones.
 //!
 //! Each change is followed by further looks: a sign-in that was accepted just before the change starts its session just
 //! after it, and a missing name may come back with the rest of the file. The sessions end on every node.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ use tokio::time::sleep;
 use castor_authn::Authenticator as _;
 use castor_authn::file::{FileAuthenticator, REMOVED_AFTER};
 use castor_operators::admin::{Actor, Admin, Filter, LIMIT_MAX};
+use castor_proto::ticket::{Payload, TicketBody, TicketKind};
+use castor_services::authentication::Authentication;
 use castor_sso::factors::Factors;
 
 /// Pauses between the looks: the first covers the time between a password check and the start of the session, the
@@ -27,7 +30,7 @@ pub(super) fn follow(
     (admin, factors): (Admin, Option<Factors>),
     handle: &Handle,
 ) -> JoinHandle<()> {
-    let (users, mut progress) = (Arc::clone(users), handle.progress());
+    let (users, mut progress, handle) = (Arc::clone(users), handle.progress(), handle.clone());
     tokio::spawn(async move {
         // Before the bootstrap is complete, the node does not have all sessions.
         if progress
@@ -37,25 +40,77 @@ pub(super) fn follow(
         {
             return;
         }
-        loop {
-            users.somebody_left().await;
-            end_sessions(&admin, &users).await;
-            let mut pauses = PAUSES.iter();
-            while let Some(pause) = pauses.next() {
-                tokio::select! {
-                    () = users.somebody_left() => pauses = PAUSES.iter(),
-                    () = sleep(*pause) => {}
-                }
-                end_sessions(&admin, &users).await;
-            }
-            end_passkeys(factors.as_ref(), &users).await;
-            let users = Arc::clone(&users);
-            let forgetting =
-                tokio::task::spawn_blocking(move || users.forget_leavers(&users.leavers()));
-            // An error is a panic, which has been logged.
-            let _ = forgetting.await;
-        }
+        tokio::join!(
+            follow_leavers(&admin, factors.as_ref(), &users),
+            follow_owners(&admin, &users, &handle)
+        );
     })
+}
+
+async fn follow_leavers(admin: &Admin, factors: Option<&Factors>, users: &Arc<FileAuthenticator>) {
+    // Read again for each attempt, because a user may be back in the file.
+    let of_leavers = || {
+        let leavers = Some(users.leavers()).filter(|leavers| !leavers.is_empty())?;
+        Some(Filter {
+            users: Some(Arc::new(leavers)),
+            ..Filter::default()
+        })
+    };
+    loop {
+        users.somebody_left().await;
+        end_sessions(admin, users, of_leavers).await;
+        let mut pauses = PAUSES.iter();
+        while let Some(pause) = pauses.next() {
+            tokio::select! {
+                () = users.somebody_left() => pauses = PAUSES.iter(),
+                () = sleep(*pause) => {}
+            }
+            end_sessions(admin, users, of_leavers).await;
+        }
+        end_passkeys(factors, users).await;
+        let users = Arc::clone(users);
+        let forgetting =
+            tokio::task::spawn_blocking(move || users.forget_leavers(&users.leavers()));
+        // An error is a panic, which has been logged.
+        let _ = forgetting.await;
+    }
+}
+
+/// Ends the sessions of users whose name has another `id` now.
+async fn follow_owners(admin: &Admin, users: &FileAuthenticator, handle: &Handle) {
+    let of_old_owners = || {
+        let owners = Some(find_old_owners(handle, users)).filter(|owners| !owners.is_empty())?;
+        Some(Filter {
+            accounts: Some(Arc::new(owners)),
+            ..Filter::default()
+        })
+    };
+    loop {
+        users.was_read().await;
+        end_sessions(admin, users, of_old_owners).await;
+        sleep(PAUSES[0]).await;
+        end_sessions(admin, users, of_old_owners).await;
+    }
+}
+
+/// The names and ids in sessions that do not belong together any more.
+fn find_old_owners(handle: &Handle, users: &FileAuthenticator) -> BTreeSet<(String, String)> {
+    let mut found = BTreeSet::new();
+    handle.store().visit(TicketKind::Tgt, &mut |entry| {
+        let body = entry.body.as_ref().filter(|_| entry.destroyed.is_none());
+        if let Some(Ok(body)) = body.map(|body| TicketBody::decode(body))
+            && let Payload::Tgt(tgt) = body.payload
+            && tgt.handler == users.name()
+            && let Some(old) = Authentication::of(&tgt.principal).account_id()
+            && users
+                .account_id(&tgt.principal.id)
+                .is_some_and(|new| new != old)
+        {
+            found.insert((tgt.principal.id.clone(), old.to_owned()));
+        }
+        true
+    });
+    found
 }
 
 /// Where the file has no ids, the passkey of somebody who was removed would open the account of the next one with this name.
@@ -72,24 +127,22 @@ async fn end_passkeys(factors: Option<&Factors>, users: &FileAuthenticator) {
     }
 }
 
-async fn end_sessions(admin: &Admin, users: &FileAuthenticator) {
+async fn end_sessions(
+    admin: &Admin,
+    users: &FileAuthenticator,
+    select: impl Fn() -> Option<Filter>,
+) {
     let actor = Actor {
         name: "users file".to_owned(),
         person: "castor".to_owned(),
         client: None,
     };
     let mut ended = 0;
-    loop {
-        // Read again for each attempt, because a person may be back in the file.
-        let leavers = users.leavers();
-        if leavers.is_empty() {
-            break;
-        }
+    while let Some(selected) = select() {
         let filter = Filter {
-            users: Some(Arc::new(leavers)),
             handler: Some(users.name().to_owned()),
             limit: Some(LIMIT_MAX),
-            ..Filter::default()
+            ..selected
         };
         match admin.end_sessions(&actor, &filter).await {
             Ok(done) if done.failure().is_none() => {

@@ -102,3 +102,17 @@ fn an_empty_folder_of_definitions_closes_no_application() {
     fill();
     node.until("back", || is_open(1) && !status(&node).contains("degraded"));
 }
+
+#[test]
+fn the_sessions_of_a_user_end_when_the_name_gets_another_id() {
+    let house = House::new();
+    let good = house.read("users.toml");
+    let with_id = |id: &str| good.replacen("[[user]]\n", &format!("[[user]]\nid = \"{id}\"\n"), 1);
+    house.write("users.toml", &with_id("first"));
+    let node = house.node("cas1").start();
+    node.until_ready();
+    sign_in(&node);
+    assert_eq!(sessions(&node), 1);
+    house.write("users.toml", &with_id("second"));
+    node.until("logged out", || sessions(&node) == 0);
+}

@@ -291,6 +291,17 @@ impl FileAuthenticator {
         self.roll.leavers(&self.users.load())
     }
 
+    /// Completes when the file has been read since the last call.
+    pub async fn was_read(&self) {
+        self.roll.was_read.notified().await;
+    }
+
+    /// The stable id of the user with exactly this name.
+    pub fn account_id(&self, name: &str) -> Option<String> {
+        let users = self.users.load();
+        users.by_name.get(name)?.identity.id().map(str::to_owned)
+    }
+
     /// Forgets users whose sessions are ended. Blocking.
     pub fn forget_leavers(&self, gone: &BTreeSet<String>) {
         self.roll.forget_leavers(gone);

@@ -41,6 +41,7 @@ pub(super) struct Roll {
     /// refusal must not tell who is known.
     missing: ArcSwap<HashSet<String>>,
     somebody_left: Notify,
+    pub(super) was_read: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -77,6 +78,7 @@ impl Roll {
             inside: Mutex::new(inside),
             missing: ArcSwap::default(),
             somebody_left: Notify::new(),
+            was_read: Notify::new(),
         };
         this.tell(&this.inside());
         this
@@ -157,6 +159,7 @@ impl Roll {
         }
         self.tell(this);
         this.write();
+        self.was_read.notify_one();
     }
 
     /// Whether somebody is missing, by the name that they have typed.

@@ -200,6 +200,14 @@ impl Tickets {
             .max(session.created)
     }
 
+    /// The user name of a session, also of one that has ended a short while ago.
+    pub fn owner_of(&self, key: TicketKey) -> Option<String> {
+        match self.handle.store().find(&key)?.body.payload {
+            Payload::Tgt(tgt) => Some(tgt.principal.id),
+            _ => None,
+        }
+    }
+
     /// A session that a newer one has replaced, as long as it would have lasted.
     pub fn replaced_session(&self, key: TicketKey) -> Option<Session> {
         let ticket = self.handle.store().find(&key)?;

@@ -49,6 +49,9 @@ pub struct Filter {
     /// The session must belong to one of these people. Set only by the program.
     #[serde(skip)]
     pub users: Option<Arc<BTreeSet<String>>>,
+    /// The same by user name and stable id. Set only by the program.
+    #[serde(skip)]
+    pub accounts: Option<Arc<BTreeSet<(String, String)>>>,
     /// The handler that authenticated the person. Set only by the program.
     #[serde(skip)]
     pub handler: Option<String>,
@@ -149,6 +152,13 @@ impl Session {
                 .users
                 .as_ref()
                 .is_none_or(|users| users.contains(&self.tgt.principal.id))
+            && filter.accounts.as_ref().is_none_or(|accounts| {
+                let (user, id) = (
+                    &self.tgt.principal.id,
+                    Authentication::of(&self.tgt.principal).account_id(),
+                );
+                id.is_some_and(|id| accounts.contains(&(user.clone(), id.to_owned())))
+            })
             && same(&filter.handler, &self.tgt.handler)
             && same(&filter.address, &self.tgt.client_address)
             && filter.older_than.is_none_or(|least| age >= least)

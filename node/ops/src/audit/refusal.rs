@@ -46,6 +46,8 @@ reasons! {
     Missing = "missing_from_users_file":
         "Many people are missing from the users file at once, this one among them, so the file may be incomplete. Repair it, or \
          run `castor config confirm` if they were removed on purpose.",
+    OtherOwner = "other_owner":
+        "The user name belongs to an account with another id now. The sessions and tokens of the old one do not work.",
     Ambiguous = "ambiguous":
         "Several accounts have this name. Give each a name of its own in the directory.",
     Disabled = "disabled":
@@ -83,6 +85,8 @@ reasons! {
     WrongPasskey = "wrong_passkey":
         "The passkey is unknown or was removed, its owner is gone, or the page was too old or used before. Let the person try again, \
          or sign in with the password. `castor factors show NAME` lists their keys.",
+    KeyNotRegistered = "key_not_registered":
+        "A new security key or passkey was refused. The details say why.",
     PasswordWanted = "password_wanted":
         "The key does not work without a password, or passkeys.allowed does not mean this person. Let them sign in with the \
          password; on their account page they can let the key work alone.",
@@ -154,7 +158,8 @@ reasons! {
     NotRegistered = "not_registered":
         "No service definition covers the application. Look with `castor services find URL`, or `--saml ENTITY-ID`, and add or correct one.",
     Closed = "closed":
-        "The application is disabled, has expired, or is closed to such a request. Look at its accessStrategy.",
+        "The application is disabled, has expired, or is closed to such a request. Look at its accessStrategy. If it \
+         is missing, `castor services list` says whether its file was refused.",
     AccessRefused = "access_refused":
         "The application does not admit this person. Compare with `castor accounts test NAME --service URL`.",
     UnknownAttribute = "unknown_attribute":
@@ -227,8 +232,8 @@ reasons! {
         "Too many wrong secrets of the application came from this address, so this one was not checked. Correct the secret in \
          its settings, and wait for a minute, or run `castor throttle clear --user CLIENT-ID`.",
     GrantNotAllowed = "grant_not_allowed":
-        "The application asked for tokens in a way that its definition does not allow. If that is meant, name the way in \
-         supportedGrantTypes.",
+        "The application asked for tokens in a way that its definition does not allow. If that is meant, change \
+         supportedGrantTypes or scopes.",
     WrongTokenRequest = "wrong_token_request":
         "The application sent something else for a code than at the begin: another redirect URI, or another verifier. Correct its \
          settings, or renew its library.",
@@ -245,6 +250,8 @@ reasons! {
     AttributesReleased = "attributes_released":
         "The person was signed in, and the SAML application got all that it may expect. If it misses something, ask its \
          operators to request that in its metadata.",
+    ErrorPage = "error_page":
+        "Castor showed an error page. Let the user open the application again. The log of the node may have more under this reference.",
     UnknownProxy = "unknown_proxy_granting_ticket":
         "The proxy-granting ticket is unknown or its session has ended. Let the person sign in again.",
 }

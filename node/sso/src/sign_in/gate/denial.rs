@@ -39,7 +39,10 @@ pub enum Denial {
     /// The credentials are not those of the session's user.
     #[error("the session belongs to another user")]
     OtherUser,
-    /// The account is disabled or gone, or its name belongs to another user now.
+    /// The user name belongs to another account now.
+    #[error("its user name has another owner now")]
+    OtherOwner,
+    /// The account is disabled or gone.
     #[error("the account may not be used: {}", .0.as_str())]
     AccountEnded(Rejection),
     /// The account or its attributes cannot be checked now.
@@ -79,16 +82,19 @@ impl Denial {
     /// The reason for the help desk.
     pub fn reason(&self) -> Reason {
         match self {
-            Self::ServiceClosed | Self::GenerationEnded => Reason::Closed,
+            Self::ServiceClosed => Reason::Closed,
+            Self::OtherOwner => Reason::OtherOwner,
             Self::NotPermitted(_) => Reason::GrantNotAllowed,
             Self::AccessRefused | Self::OtherUser => Reason::AccessRefused,
             Self::UnknownAttribute { .. } => Reason::UnknownAttribute,
             Self::FactorMissing(_) => Reason::FactorWanted,
             Self::LoginRequired => Reason::NotFresh,
             Self::AccountEnded(rejection) => reason_of(*rejection),
-            Self::Ticket(_) | Self::GrantEnded | Self::TokenReused | Self::ConsentRevoked => {
-                Reason::WrongGrant
-            }
+            Self::Ticket(_)
+            | Self::GenerationEnded
+            | Self::GrantEnded
+            | Self::TokenReused
+            | Self::ConsentRevoked => Reason::WrongGrant,
             Self::Cluster(TicketError::SessionEnded) => Reason::SessionEnded,
             Self::Cluster(TicketError::Full) => Reason::Full,
             Self::Cluster(TicketError::TooMany) => Reason::TooManySessions,

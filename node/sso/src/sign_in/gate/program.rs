@@ -238,7 +238,9 @@ impl ProgramLogin {
                 Action::SecondFactorFailed,
                 Some(&user.id),
                 format!("{denial}: /v1/users"),
-                denial.why(None),
+                denial
+                    .why(None)
+                    .saying("a request to /v1/users needs the code in `gauthotp`"),
             );
             return Err(denial);
         }

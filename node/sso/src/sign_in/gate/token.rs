@@ -218,9 +218,11 @@ impl<'a> TokenUse<'a> {
         let (sso, now) = (self.context.sso, self.context.sso.tickets.now());
         if sso.tickets.has_ended(token.grant.key) || token.expires_at.is_some_and(|end| end <= now)
         {
+            self.user = sso.tickets.owner_of(token.grant.session);
             return Err(Denial::GrantEnded);
         }
-        let found = find_origin(self.context, token.grant.session).await?;
+        let found = find_origin(self.context, token.grant.session).await;
+        let found = found.inspect_err(|_| self.user = sso.tickets.owner_of(token.grant.session))?;
         let login = &found.login;
         let user = self.user.insert(login.tgt.principal.id.clone());
         // The refreshes of other clients do not keep this grant.
