@@ -65,7 +65,6 @@ fn target(
     Ok(Target {
         address: url.as_str().to_owned(),
         registered,
-        leads_to: Some(service.to_owned()),
         renew: false,
         onward: Arc::new(TicketDelivery {
             url,

@@ -30,7 +30,7 @@ pub(crate) async fn logout(request: HttpRequest) -> Response {
         return answer_prefetch(&context, &request.head.method, query);
     }
     if must_confirm(&context, &request.head.method, query, &presented) {
-        return ask_to_confirm(&context, query);
+        return context.ask_whether_to_sign_out(query);
     }
     let (asked_by, answer) = context.asked_by(query).unzip();
     let last = answer.flatten().or_else(|| {
@@ -56,16 +56,11 @@ fn must_confirm(
 /// Answers a request that the browser made by itself. A user who sees the page can log out from it. After a
 /// prefetch, the status 403 makes the browser ask again when the user really opens the page.
 fn answer_prefetch(context: &RequestContext<'_>, method: &Method, query: Option<&str>) -> Response {
-    let mut response = ask_to_confirm(context, query);
+    let mut response = context.ask_whether_to_sign_out(query);
     if *method != Method::HEAD {
         *response.status_mut() = StatusCode::FORBIDDEN;
     }
     response
-}
-
-fn ask_to_confirm(context: &RequestContext<'_>, query: Option<&str>) -> Response {
-    let next = find_return_url(context, query).map(|url| url.redirect());
-    context.ask_whether_to_sign_out(query, next)
 }
 
 /// Where the browser goes after logout. A malformed query does not prevent logout.

@@ -21,6 +21,9 @@ section! {
         claims: Vec<Assigned> = "", Shared;
         /// Scopes of your own, each with its claims.
         scopes: Vec<Assigned> = "", Shared;
+        /// Whether `email_verified` is true for the mail address of an account. Set it to false if users can choose their address
+        /// in the directory.
+        email_verified: bool = "true", Shared;
         /// Whether people are asked once [what an application may learn](../operating/openid-connect.md#what-people-are-asked). A
         /// definition with `bypassApprovalPrompt` asks nobody.
         ask_consent: bool = "true", Shared;

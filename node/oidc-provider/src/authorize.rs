@@ -131,6 +131,9 @@ impl Oidc {
         if matches!(terms.proof, ClientProof::Public) && request.code_challenge.is_none() {
             return Err(Error::NoChallenge);
         }
+        if terms.select_audiences(&[], &request.resources).is_none() {
+            return Err(Error::Target);
+        }
         // Nobody shall type a password for nothing.
         if request.is_openid() && terms.has_openid && !self.signs(terms.signing) {
             return Err(Error::Server);
@@ -154,7 +157,7 @@ impl Oidc {
         let passive = request.prompt.none;
         let pending = AuthorizationRequest {
             sender,
-            force: request.prompt.login || request.prompt.select_account,
+            force: request.prompt.login,
             request,
             received: context.sso.replica.now(),
         };

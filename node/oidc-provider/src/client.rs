@@ -37,8 +37,6 @@ enum ProofError {
     OtherMethod,
     #[error("the signed assertion is wrong, too old or for somebody else")]
     WrongAssertion,
-    #[error("the signed assertion does not say when it was issued (iat)")]
-    NoIssueTime,
     #[error("the signed assertion is too old")]
     OldAssertion,
     #[error("the signed assertion was used before")]
@@ -54,7 +52,11 @@ pub(crate) async fn preflight(received: HttpRequest) -> Response {
     let context = received.context();
     let mut response = json_response(&context, StatusCode::OK, &Value::Null);
     let headers = response.headers_mut();
-    let allowed = HeaderValue::from_static("Authorization, Content-Type");
+    let wanted = context
+        .headers
+        .get(header::ACCESS_CONTROL_REQUEST_HEADERS)
+        .cloned();
+    let allowed = wanted.unwrap_or(HeaderValue::from_static("Authorization, Content-Type"));
     headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, allowed);
     let methods = HeaderValue::from_static("GET, POST");
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
@@ -93,6 +95,10 @@ pub(crate) fn json_response(
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     let anywhere = HeaderValue::from_static("*");
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, anywhere);
+    headers.insert(
+        header::ACCESS_CONTROL_EXPOSE_HEADERS,
+        HeaderValue::from_static("WWW-Authenticate"),
+    );
     response
 }
 
@@ -177,7 +183,7 @@ async fn verify_credentials(
     let (assertion, keys) = match (&presented.proof, &terms.proof) {
         (Proof::None, ClientProof::Public) => return Ok(()),
         (Proof::Secret(shown), ClientProof::Secret(own)) => {
-            let is_right = shown.contain(own);
+            let is_right = own.iter().filter(|secret| shown.contain(secret)).count() > 0;
             let attempt = context.sso.throttle.shown_secret(
                 &terms.client_id,
                 context.client.client.address,
@@ -200,9 +206,8 @@ async fn verify_credentials(
     let now = clock::timestamp(context.sso.replica.date_now());
     let verified = assertion.verify(&terms.client_id, keys, &audiences, now);
     let verified = verified.map_err(|_| ProofError::WrongAssertion)?;
-    let issued = verified.issued.ok_or(ProofError::NoIssueTime)?;
     // The same whenever the assertion is shown. Nobody remembers it for longer than that.
-    let since = millis(issued).saturating_sub(AHEAD_MS);
+    let since = millis(verified.issued).saturating_sub(AHEAD_MS);
     let until = millis(verified.expires).min(since + VALUE_LIFE_MAX_MS);
     if millis(now) >= until {
         return Err(ProofError::OldAssertion);

@@ -7,8 +7,10 @@ use castor_oidc::token::Error;
 use castor_proto::ticket::TicketKey;
 use serde::{Deserialize, Serialize};
 
+use crate::Oidc;
+use crate::bearer::describe_client_token;
 use crate::sealed::{GrantName, Sealed, seal};
-use crate::token::{IssuedTokens, access_token_life};
+use crate::token::{IssuedTokens, access_token_life, select_audiences};
 use castor_cluster::tickets::Grant;
 use castor_ops::audit::Action;
 use castor_sso::gate::{self, ActiveClient, TokenOrigin};
@@ -22,6 +24,9 @@ pub(crate) struct ClientToken {
     pub(crate) grant: GrantName,
     pub(crate) client: String,
     pub(crate) scopes: Vec<String>,
+    /// Its audiences; empty for the client alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) audiences: Vec<String>,
     /// Its start and its end, in ticket time.
     pub(crate) since: u64,
     pub(crate) until: u64,
@@ -36,9 +41,11 @@ impl Sealed for ClientToken {
 
 /// Gives a client a token for itself.
 pub(crate) fn issue_client_token(
+    oidc: &Oidc,
     context: &RequestContext<'_>,
     client: &ActiveClient,
     scopes: &[String],
+    resources: &[String],
 ) -> Result<IssuedTokens, Error> {
     let authorized =
         gate::authorize_client(context, client, scopes).map_err(|_| Error::UnauthorizedClient)?;
@@ -53,11 +60,22 @@ pub(crate) fn issue_client_token(
         grant: Grant { session: key, key }.into(),
         client: client.id().to_owned(),
         scopes: authorized.scopes,
+        audiences: select_audiences(context, client, &[], resources)?,
         since,
         until: since + life,
         origin: Some(authorized.origin),
     };
-    let access = seal(context, &token).ok_or(Error::TemporarilyUnavailable)?;
+    let sealed = seal(context, &token).ok_or(Error::TemporarilyUnavailable)?;
+    let claims = || {
+        Some(describe_client_token(
+            context,
+            client,
+            &sealed,
+            &token,
+            &token.scopes,
+        ))
+    };
+    let access = oidc.to_jwt(context, client, &sealed, claims)?;
     context.audit(
         Action::TokensCreated,
         None,

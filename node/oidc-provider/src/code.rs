@@ -22,6 +22,9 @@ pub(crate) struct Code {
     pub(crate) acr: Vec<String>,
     pub(crate) nonce: Option<String>,
     pub(crate) challenge: Option<String>,
+    /// The resources of the authorization request; empty for all audiences of the client.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resources: Vec<String>,
 }
 
 impl Sealed for Code {
@@ -51,6 +54,7 @@ impl Code {
             acr: acr.clone(),
             nonce: request.nonce.clone(),
             challenge: request.code_challenge.clone(),
+            resources: request.resources.clone(),
         }
     }
 }

@@ -109,7 +109,12 @@ fn ask_for_code(
 ) -> Response {
     let status = failure.map_or(StatusCode::OK, CodeFailure::status);
     let page = DevicePage::Code { typed, failure };
-    render_page(context, status, page, &Needs::default())
+    // The login page may redirect to an IdP.
+    let needs = Needs {
+        leads_anywhere: true,
+        ..Needs::default()
+    };
+    render_page(context, status, page, &needs)
 }
 
 /// Finds the request behind a typed code, and goes on to the login page.
@@ -254,7 +259,6 @@ impl Protocol for Devices {
         Some(Ok(Target {
             address: client.clone(),
             registered,
-            leads_to: None,
             renew: false,
             onward: Arc::new(typed),
         }))
@@ -281,6 +285,7 @@ impl Onward for DeviceLogin {
                 acr: Vec::new(),
                 nonce: None,
                 challenge: None,
+                resources: Vec::new(),
             },
         );
         let question = gives.and_then(|gives| {

@@ -148,6 +148,7 @@ impl Oidc {
         context: &RequestContext<'_>,
         client: &ActiveClient,
         shown: &str,
+        resources: &[String],
     ) -> Result<IssuedTokens, Error> {
         let code = unseal::<DeviceCode>(context, shown).ok_or(Error::Grant)?;
         let right = TicketId::parse(&code.right).map_err(|_| Error::Grant)?;
@@ -164,7 +165,7 @@ impl Oidc {
         }
         match context.sso.replica.find_device_answer(&right).await {
             Some(DeviceAnswer::Yes(code)) => {
-                self.exchange_code(context, client, &code, Some(NOWHERE), None)
+                self.exchange_code(context, client, &code, Some(NOWHERE), None, resources)
                     .await
             }
             Some(DeviceAnswer::No) => Err(Error::AccessDenied),

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::claims::release_claims;
 use castor_services::RegisteredService;
-use castor_services::oidc::Subject;
+use castor_services::oidc::EMAIL_VERIFIED;
 use castor_services::user_view::UserView;
 use castor_sso::consents::Disclosure;
 use castor_sso::sign_in::request::RequestContext;
@@ -32,12 +32,14 @@ pub(crate) fn describe_release(
 ) -> Option<Disclosure> {
     let terms = user.service().oidc.as_ref()?;
     let released = release_claims(context, user, scopes, single)?;
-    let name = match &terms.subject {
-        Subject::Public => SUBJECT,
-        Subject::Pairwise { .. } => PSEUDONYM,
+    let (name, subject) = match released.username {
+        Some(username) => (SUBJECT, vec![username]),
+        None => (PSEUDONYM, vec![released.subject]),
     };
-    let subject = vec![released.subject];
-    let claims = released.claims.iter();
+    let claims = released
+        .claims
+        .iter()
+        .filter(|(name, _)| *name != EMAIL_VERIFIED);
     let claims = claims.map(|(name, value)| (name.clone(), values(value)));
     // Most clients get the user name twice.
     let others = claims.filter(|(name, values)| name != USER_NAME || *values != subject);

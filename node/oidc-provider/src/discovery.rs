@@ -7,6 +7,7 @@ use castor_oidc::discovery::Provider;
 use castor_oidc::jwk;
 use castor_signing::KeyKind;
 use http::{HeaderValue, StatusCode, header};
+use serde_json::json;
 
 use crate::Oidc;
 use crate::claims::claim_names;
@@ -46,7 +47,8 @@ pub(crate) async fn get(Extension(oidc): Extension<Oidc>, received: HttpRequest)
     if algorithms.is_empty() {
         // Clients would keep it.
         tracing::error!("OpenID Connect has no key that signs: run castor oidc keys init");
-        return context.error(ErrorKind::Unready);
+        let body = json!({ "error": "server_error", "error_description": "the OIDC provider has no signing key: run castor oidc keys init" });
+        return json_response(&context, StatusCode::SERVICE_UNAVAILABLE, &body);
     }
     let own = claim_names(&context).scopes;
     let scopes = SCOPES.iter().map(|(scope, _)| *scope);

@@ -7,8 +7,7 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use crate::Oidc;
-use crate::bearer::{Bearer, BearerError, authorize_bearer};
-use crate::claims::release_claims;
+use crate::bearer::{Bearer, BearerError, Holder, describe_client_token, describe_user_token};
 use crate::client::authenticate_client;
 use crate::client::json_response;
 use crate::client::read_form;
@@ -22,26 +21,33 @@ use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_web::form::Form;
 
 /// Answers `POST /oidc/introspect`.
-pub(crate) async fn post(_: Extension<Oidc>, mut received: HttpRequest) -> Response {
+pub(crate) async fn post(Extension(oidc): Extension<Oidc>, mut received: HttpRequest) -> Response {
     let form = read_form(&mut received).await.unwrap_or_default();
     let context = received.context();
-    match introspect(&context, &form).await {
+    match introspect(&oidc, &context, &form).await {
         Ok(told) => json_response(&context, StatusCode::OK, &told),
         Err(error) => refuse_client(&context, &error),
     }
 }
 
 /// Answers `POST /oidc/revoke`. Every token of the grant ends (RFC 7009). An unknown one is no error.
-pub(crate) async fn revoke(_: Extension<Oidc>, mut received: HttpRequest) -> Response {
+pub(crate) async fn revoke(
+    Extension(oidc): Extension<Oidc>,
+    mut received: HttpRequest,
+) -> Response {
     let form = read_form(&mut received).await.unwrap_or_default();
     let context = received.context();
-    match revoke_token(&context, &form).await {
+    match revoke_token(&oidc, &context, &form).await {
         Ok(()) => json_response(&context, StatusCode::OK, &Value::Null),
         Err(error) => refuse_client(&context, &error),
     }
 }
 
-async fn introspect(context: &RequestContext<'_>, form: &Form) -> Result<Value, Error> {
+async fn introspect(
+    oidc: &Oidc,
+    context: &RequestContext<'_>,
+    form: &Form,
+) -> Result<Value, Error> {
     let client = authenticate_client(context, form).await?;
     if matches!(client.terms().proof, ClientProof::Public) {
         return Err(Error::Client);
@@ -50,40 +56,38 @@ async fn introspect(context: &RequestContext<'_>, form: &Form) -> Result<Value, 
     let Ok(Some(token)) = form.one("token") else {
         return Ok(unknown);
     };
-    let seconds = |time| context.sso.replica.date(time) / 1000;
-    Ok(match authorize_bearer(context, token).await {
-        Err(BearerError::Invalid) => unknown,
+    let Bearer {
+        client,
+        sealed,
+        holder,
+    } = match oidc.authorize_bearer(context, token).await {
+        Ok(bearer) => bearer,
+        Err(BearerError::Invalid) => return Ok(unknown),
         Err(BearerError::Unavailable) => return Err(Error::TemporarilyUnavailable),
-        Ok(Bearer::Client(token, authorized)) => json!({
-            "active": true,
-            "sub": token.client,
-            "client_id": token.client,
-            "scope": authorized.scopes.join(" "),
-            "token_type": "Bearer",
-            "iat": seconds(token.since),
-            "exp": seconds(token.until),
-        }),
-        Ok(Bearer::User(token, grant)) => {
-            match release_claims(context, grant.authorized.user(), &grant.scopes, &[]) {
-                None => unknown,
-                Some(released) => json!({
-                    "active": true,
-                    "sub": released.subject,
-                    "client_id": token.client,
-                    "scope": grant.scopes.join(" "),
-                    "token_type": "Bearer",
-                    "exp": seconds(token.until),
-                }),
-            }
-        }
-    })
+    };
+    let claims = match &holder {
+        Holder::Client(token, authorized) => Some(describe_client_token(
+            context,
+            &client,
+            &sealed,
+            token,
+            &authorized.scopes,
+        )),
+        Holder::User(token, grant) => describe_user_token(context, &client, &sealed, token, grant),
+    };
+    Ok(claims.map_or(unknown, |mut claims| {
+        claims.insert("active".to_owned(), true.into());
+        claims.insert("token_type".to_owned(), "Bearer".into());
+        claims.into()
+    }))
 }
 
-async fn revoke_token(context: &RequestContext<'_>, form: &Form) -> Result<(), Error> {
+async fn revoke_token(oidc: &Oidc, context: &RequestContext<'_>, form: &Form) -> Result<(), Error> {
     let client = authenticate_client(context, form).await?;
     let Ok(Some(token)) = form.one("token") else {
         return Ok(());
     };
+    let token = &*oidc.unwrap_jwt(token);
     let access = unseal::<AccessToken>(context, token);
     let access = access.map(|token| (token.client, token.grant));
     let refresh = || unseal::<RefreshToken>(context, token);

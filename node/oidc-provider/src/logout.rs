@@ -111,8 +111,8 @@ pub(crate) async fn end(Extension(oidc): Extension<Oidc>, mut received: HttpRequ
         return context.sign_out(None, last).await;
     }
     let page = match last {
-        Some(last) => context.ask_for_application(None, Some(last), request.next),
-        None => Some(context.ask_whether_to_sign_out(None, None)),
+        Some(last) => context.ask_for_application(None, Some(last)),
+        None => Some(context.ask_whether_to_sign_out(None)),
     };
     page.unwrap_or_else(|| context.error(ErrorKind::Failed))
 }

@@ -24,6 +24,7 @@ use crate::single_claims::SingleClaims;
 use castor_services::RegisteredService;
 use castor_services::contexts::{Context, without_passkeys};
 use castor_services::factors::Factor;
+use castor_services::oidc::Subject;
 use castor_services::user_view::UserView;
 use castor_sso::consents::Disclosure;
 use castor_sso::gate::IssuedTicket;
@@ -168,7 +169,6 @@ impl Protocol for Oidc {
         Some(Ok(Target {
             address: pending.sender.redirect_uri.clone(),
             registered: demanding,
-            leads_to: Some(pending.sender.redirect_uri.clone()),
             renew: pending.force,
             onward: Arc::new(CodeResponder {
                 pending,
@@ -191,11 +191,18 @@ impl CodeResponder {
         } = &self.pending;
         let is_recent =
             |most: u32| authenticated_at.saturating_add(u64::from(most) * 1000) >= *received;
-        let is_meant = |subject: &String| {
-            let released = release_claims(context, user, &request.scopes, &[]);
-            released.is_some_and(|released| released.subject == *subject)
-        };
-        request.max_age.is_none_or(is_recent) && request.claims.subject.iter().all(is_meant)
+        let released = || release_claims(context, user, &request.scopes, &[]);
+        let is_meant =
+            |subject: &String| released().is_some_and(|released| released.subject == *subject);
+        // A session of release 0.1 lacks the id from which `sub` is made.
+        let is_stable = user
+            .service()
+            .oidc
+            .as_ref()
+            .is_some_and(|terms| matches!(terms.subject, Subject::Stable));
+        request.max_age.is_none_or(is_recent)
+            && request.claims.subject.iter().all(is_meant)
+            && (!is_stable || released().is_some())
     }
 
     /// The single claims that the client wants and gets.
@@ -297,14 +304,25 @@ impl Onward for CodeResponder {
     }
 
     fn after_password(&self, context: &RequestContext<'_>) -> Option<FlowState> {
-        if !self.pending.force {
-            return None;
-        }
         let mut pending = self.pending.clone();
-        pending.force = false;
+        let was_asked = std::mem::take(&mut pending.request.prompt.select_account);
+        if !std::mem::take(&mut pending.force) {
+            return was_asked.then(|| pending.into_flow(context))?;
+        }
         // The session is enough from now on, if it began after the request.
         pending.request.max_age = Some(0);
         pending.into_flow(context)
+    }
+
+    fn with_other_account(&self, context: &RequestContext<'_>) -> Option<FlowState> {
+        let again = || {
+            AuthorizationRequest {
+                force: true,
+                ..self.pending.clone()
+            }
+            .into_flow(context)
+        };
+        self.pending.request.prompt.select_account.then(again)?
     }
 
     fn login_hint(&self) -> Option<&str> {

@@ -53,6 +53,12 @@ pub(crate) struct AccessToken {
     /// Single claims for userinfo.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) claims: Vec<String>,
+    /// Its audiences; empty for the client alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) audiences: Vec<String>,
+    /// When it was issued, in ticket time. `None` in a token of release 0.1.
+    #[serde(default)]
+    pub(crate) since: Option<u64>,
     /// Its end, in ticket time.
     pub(crate) until: u64,
     /// `None` in a token of release 0.1.
@@ -72,6 +78,9 @@ pub(crate) struct RefreshToken {
     pub(crate) scopes: Vec<String>,
     #[serde(default, skip_serializing_if = "SingleClaims::is_empty")]
     pub(crate) claims: SingleClaims,
+    /// The resources of the authorization request; empty for all audiences of the client.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resources: Vec<String>,
     /// Its place in the chain.
     pub(crate) number: u64,
     /// `None` in a token of release 0.1.

@@ -12,6 +12,7 @@ use http::{HeaderValue, StatusCode, header};
 use jiff::SignedDuration;
 
 use crate::Oidc;
+use crate::bearer::describe_user_token;
 use crate::claims::{acr_or_usual, amr, auth_time, release_claims};
 use crate::client::{audit_refusal, authenticate_client, json_response, read_form};
 use crate::client_credentials::issue_client_token;
@@ -28,9 +29,6 @@ use castor_sso::gate::{self, ActiveClient, AuthorizedGrant, Denial, PresentedTok
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
 use castor_web::form::Form;
 use castor_web::paths::OIDC_TOKEN;
-
-/// How long an id token is good, in seconds. The client reads it at once.
-const ID_TOKEN_LIFE_S: u32 = 8 * 3_600;
 
 /// What a client gets.
 pub(crate) struct IssuedTokens {
@@ -50,6 +48,9 @@ struct TokenContent<'a> {
     scopes: Vec<String>,
     claims: &'a SingleClaims,
     acr: &'a [String],
+    /// The resources of the grant.
+    resources: &'a [String],
+    audiences: Vec<String>,
     nonce: Option<&'a str>,
 }
 
@@ -111,6 +112,19 @@ pub(crate) fn access_token_life(context: &RequestContext<'_>, client: &ActiveCli
         .map_or(usual, |seconds| u64::from(seconds) * 1000)
 }
 
+/// The audiences of an access token. A refusal is recorded.
+pub(crate) fn select_audiences(
+    context: &RequestContext<'_>,
+    client: &ActiveClient,
+    granted: &[String],
+    requested: &[String],
+) -> Result<Vec<String>, Error> {
+    client.terms().select_audiences(granted, requested).ok_or_else(|| {
+  audit_refusal(context, client.id(), Reason::WrongTokenRequest, "it asks for a resource that is not in its audience, or was not in its first request");
+  Error::Target
+ })
+}
+
 /// A client discards its grant after `invalid_grant`, so a temporary denial must not say that.
 fn to_error(denial: &Denial) -> Error {
     if denial.is_temporary() {
@@ -135,6 +149,7 @@ impl Oidc {
             ) => return Err(Error::Grant),
             (client, _) => client?,
         };
+        let resources = castor_oidc::resources(form.iter())?;
         match request? {
             TokenRequest::Code {
                 code,
@@ -147,14 +162,20 @@ impl Oidc {
                     &code,
                     redirect_uri.as_deref(),
                     verifier.as_deref(),
+                    &resources,
                 )
                 .await
             }
             TokenRequest::Refresh { token, scopes } => {
-                self.refresh_tokens(context, &client, &token, &scopes).await
+                self.refresh_tokens(context, &client, &token, &scopes, &resources)
+                    .await
             }
-            TokenRequest::Client { scopes } => issue_client_token(context, &client, &scopes),
-            TokenRequest::Device { code } => self.poll_device(context, &client, &code).await,
+            TokenRequest::Client { scopes } => {
+                issue_client_token(self, context, &client, &scopes, &resources)
+            }
+            TokenRequest::Device { code } => {
+                self.poll_device(context, &client, &code, &resources).await
+            }
         }
     }
 
@@ -166,6 +187,7 @@ impl Oidc {
         text: &str,
         redirect_uri: Option<&str>,
         verifier: Option<&str>,
+        resources: &[String],
     ) -> Result<IssuedTokens, Error> {
         let refuse = |reason, cause: &str| {
             audit_refusal(context, client.id(), reason, cause);
@@ -197,6 +219,7 @@ impl Oidc {
         })?;
         let ticket = TicketId::parse(&code.ticket)
             .map_err(|_| refuse(Reason::WrongGrant, "the code is unknown"))?;
+        let audiences = select_audiences(context, client, &code.resources, resources)?;
         log_ticket(&ticket.masked());
         let claim = ClaimRequest {
             request_id: &context.client.request_id,
@@ -216,6 +239,8 @@ impl Oidc {
             scopes: grant.scopes.clone(),
             claims: &code.claims,
             acr: &code.acr,
+            resources: &code.resources,
+            audiences,
             nonce: code.nonce.as_deref(),
         };
         let tokens = self.write_tokens(context, content);
@@ -231,6 +256,7 @@ impl Oidc {
         client: &ActiveClient,
         text: &str,
         requested: &[String],
+        resources: &[String],
     ) -> Result<IssuedTokens, Error> {
         let refuse = |cause: &str, error| {
             audit_refusal(context, client.id(), Reason::WrongGrant, cause);
@@ -256,6 +282,7 @@ impl Oidc {
                 Error::Scope,
             ));
         }
+        let audiences = select_audiences(context, client, &token.resources, resources)?;
         let presented = PresentedToken {
             grant: token.grant.grant().ok_or(Error::Grant)?,
             origin: token.origin,
@@ -275,6 +302,8 @@ impl Oidc {
                 scopes,
                 claims: &token.claims,
                 acr: &[],
+                resources: &token.resources,
+                audiences,
                 nonce: None,
             },
         )
@@ -295,16 +324,21 @@ impl Oidc {
             client: client.id().to_owned(),
             scopes: content.scopes.clone(),
             claims: content.claims.userinfo.clone(),
+            audiences: content.audiences.clone(),
+            since: Some(now),
             until,
             origin: Some(grant.origin),
         };
-        let access = seal(context, &access).ok_or(Error::TemporarilyUnavailable)?;
+        let sealed = seal(context, &access).ok_or(Error::TemporarilyUnavailable)?;
+        let claims = || describe_user_token(context, client, &sealed, &access, grant);
+        let access = self.to_jwt(context, client, &sealed, claims)?;
         let refresh = grant.refresh_number.and_then(|number| {
             let token = RefreshToken {
                 grant: grant.grant.into(),
                 client: client.id().to_owned(),
                 scopes: grant.scopes.clone(),
                 claims: content.claims.clone(),
+                resources: content.resources.to_vec(),
                 number,
                 origin: Some(grant.origin),
             };
@@ -313,7 +347,7 @@ impl Oidc {
         let is_openid =
             client.terms().has_openid && content.scopes.iter().any(|scope| scope == OPENID);
         let id = is_openid
-            .then(|| self.write_id_token(context, &content, &access))
+            .then(|| self.write_id_token(context, &content, &access, until))
             .transpose()?;
         context.audit(
             Action::TokensCreated,
@@ -334,6 +368,7 @@ impl Oidc {
         context: &RequestContext<'_>,
         content: &TokenContent<'_>,
         access: &Secret,
+        access_ends: u64,
     ) -> Result<Secret, Error> {
         let (terms, authorized) = (content.client.terms(), &content.grant.authorized);
         let (id, user) = (&terms.client_id, authorized.user());
@@ -351,14 +386,18 @@ impl Oidc {
         };
         let issuer = Issuer::of(&context.sso.config.load()).ok_or(Error::TemporarilyUnavailable)?;
         let issued = clock::timestamp(context.sso.replica.date_now());
-        let life = SignedDuration::from_secs(terms.lives.id.unwrap_or(ID_TOKEN_LIFE_S).into());
+        let own_end = terms
+            .lives
+            .id
+            .map(|life| issued + SignedDuration::from_secs(life.into()));
         let token = IdToken {
             issuer: terms.issuer.as_deref().unwrap_or(&issuer.name),
             subject: &released.subject,
             client_id: id,
             audiences: &terms.audiences,
             issued,
-            expires: issued + life,
+            expires: own_end
+                .unwrap_or_else(|| clock::timestamp(context.sso.replica.date(access_ends))),
             auth_time: auth_time(context, authorized),
             nonce: content.nonce,
             acr: Some(acr_or_usual(content.acr, user)),

@@ -7,7 +7,7 @@ use http::{HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 
 use crate::Oidc;
-use crate::bearer::{Bearer, BearerError, authorize_bearer};
+use crate::bearer::{BearerError, Holder};
 use crate::claims::{auth_time, release_claims};
 use crate::client::{json_response, read_form};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
@@ -20,19 +20,19 @@ enum UserinfoError {
 }
 
 /// Answers `GET /oidc/oidcProfile`.
-pub(crate) async fn get(_: Extension<Oidc>, received: HttpRequest) -> Response {
+pub(crate) async fn get(Extension(oidc): Extension<Oidc>, received: HttpRequest) -> Response {
     let context = received.context();
-    answer_userinfo(&context, read_bearer_token(&context)).await
+    answer_userinfo(&oidc, &context, read_bearer_token(&context)).await
 }
 
 /// Answers `POST /oidc/oidcProfile`. The token may be in the form.
-pub(crate) async fn post(_: Extension<Oidc>, mut received: HttpRequest) -> Response {
+pub(crate) async fn post(Extension(oidc): Extension<Oidc>, mut received: HttpRequest) -> Response {
     let form = read_form(&mut received).await;
     let context = received.context();
     let posted = form
         .as_ref()
         .and_then(|form| form.one("access_token").ok()?);
-    answer_userinfo(&context, read_bearer_token(&context).or(posted)).await
+    answer_userinfo(&oidc, &context, read_bearer_token(&context).or(posted)).await
 }
 
 /// The token in the header.
@@ -42,8 +42,12 @@ fn read_bearer_token<'r>(context: &RequestContext<'r>) -> Option<&'r str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-async fn answer_userinfo(context: &RequestContext<'_>, token: Option<&str>) -> Response {
-    let (status, body, challenge) = match find_claims(context, token).await {
+async fn answer_userinfo(
+    oidc: &Oidc,
+    context: &RequestContext<'_>,
+    token: Option<&str>,
+) -> Response {
+    let (status, body, challenge) = match find_claims(oidc, context, token).await {
         Ok(claims) => (StatusCode::OK, claims, None),
         Err(UserinfoError::Token(BearerError::Invalid)) => (
             StatusCode::UNAUTHORIZED,
@@ -73,13 +77,15 @@ async fn answer_userinfo(context: &RequestContext<'_>, token: Option<&str>) -> R
 }
 
 async fn find_claims(
+    oidc: &Oidc,
     context: &RequestContext<'_>,
     token: Option<&str>,
 ) -> Result<Value, UserinfoError> {
-    let bearer = authorize_bearer(context, token.unwrap_or_default())
+    let bearer = oidc
+        .authorize_bearer(context, token.unwrap_or_default())
         .await
         .map_err(UserinfoError::Token)?;
-    let Bearer::User(token, grant) = bearer else {
+    let Holder::User(token, grant) = bearer.holder else {
         return Err(UserinfoError::NoUser);
     };
     let user = grant.authorized.user();

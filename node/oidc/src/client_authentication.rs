@@ -35,6 +35,8 @@ const SKEW: SignedDuration = SignedDuration::from_secs(60);
 
 /// Longest life of an assertion. Some libraries give it an hour.
 const ASSERTION_LIFE: SignedDuration = SignedDuration::from_hours(1);
+/// The same without `iat` and `nbf`.
+const UNDATED_LIFE: SignedDuration = SignedDuration::from_mins(5);
 
 /// Why a client is not who it says. Every one of them is `invalid_client`, except for parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -208,8 +210,8 @@ pub struct Assertion(Secret);
 pub struct Verified {
     /// Names the assertion among those of its client. Accept it once in the whole cluster.
     pub jti: String,
-    /// When the client made it, if it says so.
-    pub issued: Option<Timestamp>,
+    /// When the client made it. If it does not say so, five minutes before it expires.
+    pub issued: Timestamp,
     /// Remember `jti` until then.
     pub expires: Timestamp,
 }
@@ -244,14 +246,19 @@ impl Assertion {
         let (issued, not_before) = (claims.time("iat")?, claims.time("nbf")?);
         let left = expires.duration_since(now);
         let begins = [issued, not_before].into_iter().flatten().max();
-        let is_early = begins.is_some_and(|begins| begins.duration_since(now) > SKEW);
+        let begins = begins.unwrap_or(expires.saturating_sub(UNDATED_LIFE).unwrap_or(expires));
+        let is_early = begins.duration_since(now) > SKEW;
         if left <= -SKEW || left > ASSERTION_LIFE + SKEW || is_early {
             return Err(Error::Time);
         }
         let jti = claims.text("jti")?.filter(|jti| !jti.is_empty());
         Ok(Verified {
-            jti: jti.ok_or(jws::Error::Claim("jti"))?.to_owned(),
-            issued,
+            // Not the signature: anybody can make a second one of ES256 from the first.
+            jti: match jti {
+                Some(jti) => jti.to_owned(),
+                None => crate::token::challenge(Token::read(&self.0)?.signed),
+            },
+            issued: issued.unwrap_or(begins),
             expires: expires.saturating_add(SKEW).unwrap_or(expires),
         })
     }

@@ -62,7 +62,7 @@ impl Provider {
             "acr_values_supported": self.acr_values,
             "ui_locales_supported": self.ui_locales,
             "response_types_supported": ["code"],
-            "response_modes_supported": ["query", "form_post"],
+            "response_modes_supported": ["query", "fragment", "form_post"],
             "prompt_values_supported": ["none", "login", "consent", "select_account"],
             "subject_types_supported": ["public", "pairwise"],
             "claim_types_supported": ["normal"],

@@ -57,6 +57,8 @@ pub enum Kind {
     LogoutToken,
     /// Proves who a client is.
     ClientAssertion,
+    /// Opens an API (RFC 9068).
+    AccessToken,
 }
 
 impl Kind {
@@ -64,13 +66,14 @@ impl Kind {
         match self {
             Self::IdToken | Self::ClientAssertion => "JWT",
             Self::LogoutToken => "logout+jwt",
+            Self::AccessToken => "at+jwt",
         }
     }
 
-    /// Whether a header may have this type. Only logout tokens must have one.
+    /// Whether a header may have this type. Logout tokens and access tokens must have one.
     fn allows(self, typ: Option<&str>) -> bool {
         let Some(typ) = typ else {
-            return self != Self::LogoutToken;
+            return matches!(self, Self::IdToken | Self::ClientAssertion);
         };
         let typ = typ.to_ascii_lowercase();
         let typ = typ.strip_prefix("application/").unwrap_or(&typ);
@@ -150,7 +153,7 @@ pub(crate) fn verify_hs512(token: &str, key: &aws_lc_rs::hmac::Key) -> Result<Cl
 pub(crate) struct Token<'a> {
     header: Header,
     pub(crate) claims: ClaimsSet,
-    signed: &'a str,
+    pub(crate) signed: &'a str,
     signature: Vec<u8>,
 }
 

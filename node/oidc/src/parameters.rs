@@ -20,6 +20,24 @@ pub enum Error {
 /// The parameters that a request may have, each with the most bytes of its value.
 pub(crate) type ParameterLimits = [(&'static str, usize)];
 
+/// The values of `resource`, the one parameter that may be repeated (RFC 8707).
+///
+/// # Errors
+/// Together they are too long.
+pub fn resources<'a>(
+    pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Result<Vec<String>, Error> {
+    const BYTES_MAX: usize = 1024;
+    let named = pairs
+        .into_iter()
+        .filter(|(name, value)| *name == "resource" && !value.is_empty());
+    let all: std::collections::BTreeSet<&str> = named.map(|(_, value)| value).collect();
+    if all.iter().map(|value| value.len()).sum::<usize>() > BYTES_MAX {
+        return Err(Error::TooLong("resource"));
+    }
+    Ok(all.into_iter().map(str::to_owned).collect())
+}
+
 /// The known parameters of a request that are not empty. The standard treats an empty value as none.
 pub(crate) struct Parameters<'a>(Vec<(&'static str, &'a str)>);
 

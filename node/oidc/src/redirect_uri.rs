@@ -21,9 +21,9 @@ pub enum Error {
     /// The answer would be lost in it.
     #[error("the redirect URI has a fragment")]
     Fragment,
-    /// `javascript:` would run in the browser. Names without a dot belong to nobody (RFC 8252, 8.4).
+    /// The browser would run or read such an address itself.
     #[error(
-        "the redirect URI is neither https nor http, nor has it a scheme such as org.example.app"
+        "the redirect URI is neither https nor http, nor has it the scheme of an app, such as org.example.app"
     )]
     Scheme,
     /// A user name in front of the host hides the host.
@@ -51,11 +51,9 @@ pub fn check(uri: &str) -> Result<(), Error> {
     }
     let (scheme, rest) = uri.split_once(':').ok_or(Error::Scheme)?;
     let is_web = ["http", "https"].contains(&&*scheme.to_ascii_lowercase());
-    let is_letter = |b: u8| b.is_ascii_alphanumeric() || b"+-.".contains(&b);
     // Such as `wiki.example.org:8443/cb`, where somebody has forgotten the scheme.
     let is_port = rest.starts_with(|c: char| c.is_ascii_digit());
-    let is_owned = scheme.contains('.') && scheme.bytes().all(is_letter) && !is_port;
-    if !is_web && !is_owned {
+    if !is_web && (is_port || !is_app_scheme(scheme)) {
         return Err(Error::Scheme);
     }
     let path = if is_web {
@@ -72,6 +70,39 @@ pub fn check(uri: &str) -> Result<(), Error> {
         return Err(Error::Dots);
     }
     Ok(())
+}
+
+/// Whether a native app may have this scheme.
+#[must_use]
+pub fn is_app_scheme(scheme: &str) -> bool {
+    // Browsers or Castor handle these themselves.
+    const TAKEN: [&str; 20] = [
+        "about",
+        "blob",
+        "castor",
+        "chrome",
+        "data",
+        "file",
+        "filesystem",
+        "ftp",
+        "http",
+        "https",
+        "intent",
+        "jar",
+        "javascript",
+        "mailto",
+        "resource",
+        "urn",
+        "vbscript",
+        "view-source",
+        "ws",
+        "wss",
+    ];
+    scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+        && scheme
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b))
+        && !TAKEN.iter().any(|taken| taken.eq_ignore_ascii_case(scheme))
 }
 
 /// Whether this is a name or an address, perhaps with a port.
@@ -105,9 +136,14 @@ pub fn is_registered(registered: &str, received: &str) -> bool {
 /// The host and what follows the port.
 fn on_loopback(uri: &str) -> Option<(&str, &str)> {
     let url = Url::parse(uri).filter(|url| url.scheme() == "http" && url.user_info().is_none())?;
-    ["127.0.0.1", "[::1]"]
+    ["127.0.0.1", "[::1]", "localhost"]
         .contains(&url.host())
-        .then(|| (url.host(), url.rest()))
+        .then(|| {
+            (
+                url.host(),
+                url.rest().strip_prefix('/').unwrap_or(url.rest()),
+            )
+        })
 }
 
 #[cfg(test)]

@@ -158,6 +158,18 @@ impl Expected<'_> {
         }
     }
 
+    /// Verifies a signed response of userinfo. The caller compares `sub`.
+    ///
+    /// # Errors
+    /// The provider has not signed it, or for another client.
+    pub fn userinfo(&self, token: &str) -> Result<ClaimsSet, Error> {
+        let claims = self.verify(token, Kind::IdToken)?;
+        match claims.audiences() {
+            Ok(all) if !all.contains(&self.client_id) => Err(Error::Audience),
+            _ => Ok(claims),
+        }
+    }
+
     /// Verifies the signature with a key that may sign for the issuer of the token.
     fn verify(&self, token: &str, kind: Kind) -> Result<ClaimsSet, jws::Error> {
         let claims = jws::verify(token, kind, self.keys)?;

@@ -56,6 +56,9 @@ pub enum Error {
     /// More than the person has agreed to, or the definition allows.
     #[error("one of the scopes was not granted")]
     Scope,
+    /// A `resource` was not granted (RFC 8707).
+    #[error("one of the resources was not granted")]
+    Target,
     /// The person has not typed the code yet.
     #[error("the person has not answered yet")]
     AuthorizationPending,
@@ -93,6 +96,7 @@ impl Error {
             Self::UnauthorizedClient => "unauthorized_client",
             Self::GrantType => "unsupported_grant_type",
             Self::Scope => "invalid_scope",
+            Self::Target => "invalid_target",
             Self::AuthorizationPending => "authorization_pending",
             Self::SlowDown => "slow_down",
             Self::AccessDenied => "access_denied",

@@ -188,8 +188,6 @@ impl SamlResponder {
         Target {
             address: self.application.address(&self.request.name_format),
             registered: self.request.apply_demands(&self.application.registered),
-            // The response is a page of Castor.
-            leads_to: None,
             renew: self.request.force,
             onward: Arc::new(self),
         }

@@ -4,10 +4,10 @@ use axum::Extension;
 use axum::response::Response;
 use castor_proto::delta::ServiceUse;
 use castor_proto::ticket::TicketKey;
+use castor_saml::metadata::Wish;
 use castor_saml::binding::redirect::Received;
 use castor_saml::binding::{self, Kind};
 use castor_saml::message::{LogoutRequest, LogoutResponse};
-use castor_saml::metadata::Wish;
 use castor_saml::signature::verify;
 use castor_saml::xml::{Limits, read};
 
@@ -271,10 +271,8 @@ fn ask_to_confirm(
     relay_state: Option<&str>,
 ) -> Response {
     let provider = &asked.application.provider;
-    let next = provider.consumer(Wish::default()).ok();
-    let next = next.map(|consumer| consumer.location.clone());
     let last = asked.last(relay_state);
-    let page = context.ask_for_application(Some(&provider.entity_id), last, next);
+    let page = context.ask_for_application(Some(&provider.entity_id), last);
     page.unwrap_or_else(|| context.error(ErrorKind::Failed))
 }
 

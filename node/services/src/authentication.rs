@@ -239,7 +239,12 @@ impl<'a> Authentication<'a> {
 
     /// The stable id of the account as `SOURCE:ID`, if the source told it.
     pub fn account_id(self) -> Option<&'a str> {
-        self.data(ACCOUNT_ID)
+        self.data(ACCOUNT_ID).filter(|id| !id.is_empty())
+    }
+
+    /// Whether the source has no ids. If it has, and the session lacks one, the id is unknown.
+    pub fn has_source_without_ids(self) -> bool {
+        self.data(ACCOUNT_ID) == Some("")
     }
 
     /// Whether this is the id of another account. Ids of different sources say nothing, because accounts move.
@@ -397,7 +402,7 @@ impl<'a> AuthenticationMut<'a> {
         self.0.retain(|(name, _)| !is_mark(name));
     }
 
-    /// Records the stable id of the account.
+    /// Records the stable id of the account; an empty one if its source has none.
     pub fn set_account_id(&mut self, id: &str) {
         self.set_data(ACCOUNT_ID, id);
     }

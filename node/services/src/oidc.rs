@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use castor_config::words::hexadecimal;
 use castor_oidc::claims::{Claims, Names, Shape};
 use castor_oidc::jwk::Jwk;
 use castor_oidc::{Secret, redirect_uri};
@@ -13,13 +14,18 @@ use castor_signing::KeyKind;
 use castor_url::Url;
 
 use super::attributes::Attributes;
+use super::authentication::Authentication;
 use super::definition::{KeyPlace, RegisteredService};
 use super::release::{Choice, PersistentId};
+use aws_lc_rs::digest::{SHA256, digest};
+use serde_json::Value;
 
 /// The scope that makes a request one of OpenID Connect.
 pub const OPENID: &str = "openid";
 /// The scope for tokens that outlast the SSO session.
 pub const OFFLINE_ACCESS: &str = "offline_access";
+/// The claim that says whether the mail address is the user's own.
+pub const EMAIL_VERIFIED: &str = "email_verified";
 /// The scope with names.
 const PROFILE: &str = "profile";
 /// The claim with the user name.
@@ -54,6 +60,8 @@ pub struct OidcTerms {
     pub asks_consent: bool,
     /// Others that may accept its tokens.
     pub audiences: Vec<String>,
+    /// Whether its access tokens are JWTs.
+    pub has_jwt_access_tokens: bool,
     /// The issuer in its tokens, in place of that of the cluster.
     pub issuer: Option<String>,
     /// The file that has the keys of [`ClientProof::Keys`].
@@ -63,8 +71,8 @@ pub struct OidcTerms {
 /// How an application proves who it is.
 #[derive(Clone, Debug)]
 pub enum ClientProof {
-    /// By a secret, in the header or in the body.
-    Secret(Secret),
+    /// By one of these secrets, in the header or in the body. There are two during a rotation.
+    Secret(Vec<Secret>),
     /// By a token that one of these keys has signed (`private_key_jwt`).
     Keys(Vec<Jwk>),
     /// Not at all. It must use PKCE, and gets another refresh token each time.
@@ -114,6 +122,8 @@ pub enum RedirectUris {
 pub enum Subject {
     /// The user name that the definition makes.
     Public,
+    /// A hash of the stable id of the account. It outlasts a change of name, and no other user ever gets it.
+    Stable,
     /// A pseudonym, the same for all applications of a sector.
     Pairwise {
         /// May be empty.
@@ -139,6 +149,8 @@ pub struct ScopeClaims {
 pub struct PersonClaims {
     /// `sub`
     pub subject: String,
+    /// The user name that the definition makes; `None` if the client gets a pseudonym.
+    pub username: Option<String>,
     /// All other claims about the person.
     pub claims: Claims,
 }
@@ -149,6 +161,7 @@ pub fn names(settings: &castor_config::Oidc) -> Names {
     let attributes = claims.filter_map(|one| Some((one.name.clone(), one.values.first()?.clone())));
     Names {
         attributes: attributes.collect(),
+        is_email_verified: settings.email_verified,
         scopes: scopes
             .map(|one| (one.name.clone(), one.values.clone()))
             .collect(),
@@ -173,6 +186,24 @@ impl OidcTerms {
             .filter(|scope| self.permits(scope))
             .cloned()
             .collect()
+    }
+
+    /// The audiences of an access token: the `requested` resources, or else those that were `granted`, or else all. `None` if
+    /// the client asks for more. A definition without audiences ignores resources.
+    pub fn select_audiences(
+        &self,
+        granted: &[String],
+        requested: &[String],
+    ) -> Option<Vec<String>> {
+        let mut all = self.audiences.clone();
+        all.retain(|one| granted.is_empty() || granted.contains(one));
+        if requested.is_empty() || self.audiences.is_empty() {
+            return Some(all);
+        }
+        requested
+            .iter()
+            .all(|one| all.contains(one))
+            .then(|| requested.to_vec())
     }
 
     /// Whether each scope brings its claims. Otherwise only `attributeReleasePolicy` decides, as in Apereo CAS.
@@ -238,16 +269,30 @@ impl RegisteredService {
             claims.extend(self.claims(person, &scopes, names, false));
             claims
         };
-        // Some applications take it for the account. People with pseudonyms have none.
-        let is_named = matches!(terms.subject, Subject::Public) && scopes.contains(&PROFILE);
-        if is_named && !claims.contains_key(USER_NAME) {
-            claims.insert(USER_NAME.to_owned(), released.user.clone().into());
+        let username =
+            (!matches!(terms.subject, Subject::Pairwise { .. })).then(|| released.user.clone());
+        // Some applications take it for the account.
+        if let Some(name) = username.as_ref().filter(|_| scopes.contains(&PROFILE)) {
+            claims
+                .entry(USER_NAME)
+                .or_insert_with(|| name.as_str().into());
         }
+        if let Some(address) = claims
+            .get("email")
+            .and_then(Value::as_str)
+            .filter(|_| terms.has_openid)
+        {
+            let is_verified = names.is_email_verified && !is_from_upstream(person, address);
+            claims.entry(EMAIL_VERIFIED).or_insert(is_verified.into());
+        }
+        let subject = match &terms.subject {
+            Subject::Public => released.user,
+            Subject::Stable => stable_subject(person)?,
+            Subject::Pairwise { sector, id } => id.of(person, sector),
+        };
         Some(PersonClaims {
-            subject: match &terms.subject {
-                Subject::Public => released.user,
-                Subject::Pairwise { sector, id } => id.of(person, sector),
-            },
+            subject,
+            username,
             claims,
         })
     }
@@ -281,6 +326,40 @@ impl RegisteredService {
     }
 }
 
+/// `None` if the id is unknown: the name in its place would be another account at the client.
+fn stable_subject(user: &Principal) -> Option<String> {
+    const DIGITS: usize = 32;
+    let hash = |text: &str| {
+        hexadecimal(digest(&SHA256, text.as_bytes()).as_ref())
+            .chars()
+            .take(DIGITS)
+            .collect()
+    };
+    let login = Authentication::of(user);
+    match login.account_id() {
+        Some(id) => Some(hash(id)),
+        None if !login.has_source_without_ids() => None,
+        // A user name must not pass for the hash of another user's id.
+        None if user.id.len() == DIGITS && user.id.bytes().all(|b| b.is_ascii_hexdigit()) => {
+            Some(hash(&user.id))
+        }
+        None => Some(user.id.clone()),
+    }
+}
+
+/// Whether an IdP has sent this value. The institution has not verified it then.
+fn is_from_upstream(user: &Principal, value: &str) -> bool {
+    let added = Authentication::of(user)
+        .upstream()
+        .unwrap_or_default()
+        .added;
+    let mut sent = user
+        .attributes
+        .iter()
+        .filter(|(name, _)| added.contains(name));
+    sent.any(|(_, values)| values.iter().any(|one| one == value))
+}
+
 fn names_of(attributes: &Attributes) -> impl Iterator<Item = &str> {
     attributes.iter().map(|(name, _)| name.as_str())
 }
@@ -309,4 +388,33 @@ fn is_within(uri: &str, domain: &str) -> bool {
         .to_ascii_lowercase();
     let below = host.strip_suffix(&domain.to_ascii_lowercase());
     below.is_some_and(|below| below.is_empty() || below.ends_with('.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::authentication::AuthenticationMut;
+
+    fn subject(name: &str, id: Option<&str>) -> Option<String> {
+        let mut user = Principal {
+            id: name.to_owned(),
+            attributes: Vec::new(),
+        };
+        if let Some(id) = id {
+            AuthenticationMut::of(&mut user).set_account_id(id);
+        }
+        stable_subject(&user)
+    }
+
+    #[test]
+    fn a_stable_subject_follows_the_id_and_not_the_name() {
+        let first = subject("kim", Some("file:1")).unwrap();
+        // Clients have stored it, so it must never change.
+        assert_eq!(first, "98ca502505246cd9f24ff3d21b2a7286");
+        assert_eq!(subject("kim2", Some("file:1")).unwrap(), first);
+        assert_ne!(subject("kim", Some("file:2")).unwrap(), first);
+        assert_ne!(subject(&first, Some("")).unwrap(), first);
+        assert_eq!(subject("kim", Some("")).unwrap(), "kim");
+        assert_eq!(subject("kim", None), None);
+    }
 }

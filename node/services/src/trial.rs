@@ -18,6 +18,8 @@ use super::factors::Factor;
 use super::registry::{Snapshot, Uncovered};
 use super::release::{AttributeRelease, Choice, Condition, Released};
 use super::rules::fit_into_session;
+use crate::authentication::AuthenticationMut;
+use crate::oidc::Subject;
 use castor_api::saml::{NameId, SamlTrial};
 use castor_config as config;
 use castor_oidc::claims::Names;
@@ -191,8 +193,16 @@ pub fn at_client(
         .as_ref()
         .zip(known)
         .and_then(|(service, (person, _))| {
-            let scopes = service.oidc.as_ref()?.scopes.clone();
-            let told = service.tell(&as_in_session(&person), &scopes, names)?;
+            let (terms, mut user) = (service.oidc.as_ref()?, as_in_session(&person));
+            // A trial has the attributes of an account, but not its id.
+            AuthenticationMut::of(&mut user).set_account_id("");
+            let mut told = service.tell(&user, &terms.scopes, names)?;
+            if matches!(terms.subject, Subject::Stable) {
+                told.claims.insert(
+                    "sub".to_owned(),
+                    "(a hash of the account's id, if it has one)".into(),
+                );
+            }
             let claims = told.claims.into_iter().map(|(name, value)| {
                 let text = value
                     .as_str()

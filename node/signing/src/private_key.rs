@@ -81,6 +81,12 @@ impl PrivateKey {
             .and_then(Self::from_p256)
     }
 
+    /// A new RSA key of 2048 bits. Blocking.
+    #[must_use]
+    pub fn generate_rsa() -> Option<Self> {
+        Self::from_rsa(RsaKeyPair::generate(aws_lc_rs::rsa::KeySize::Rsa2048).ok()?)
+    }
+
     /// Takes a parsed RSA key. `None` if it has not 2048 to 8192 bits.
     #[must_use]
     pub fn from_rsa(pair: RsaKeyPair) -> Option<Self> {

@@ -1,9 +1,7 @@
 //! Security headers for browsers.
 //!
-//! The policy allows only what a page needs. `form-action` is difficult: Chromium applies it to every redirect after a
-//! form was sent. So the login page must allow the application, and every site to which the application redirects.
-//! Those hosts are unknown, so the policy allows their schemes. Without an application, the form may only be sent to
-//! Castor.
+//! The policy allows only what a page needs. Chromium applies `form-action` to every redirect after a form, also to those of
+//! the service, which may lead to any host, to loopback or to an app. So a page that leads to a service has no `form-action`.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 /// What a page needs in addition to the strict minimum.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// The service URL to which the form finally leads.
-    pub leads_to: Option<String>,
-    /// The form may lead to any application, whatever its scheme.
+    /// The form leads to a service or an IdP.
     pub leads_anywhere: bool,
     /// URL of a picture on another host, or one that has the picture in it.
     pub picture: Option<String>,
@@ -106,20 +102,8 @@ fn policy(needs: &Needs) -> String {
     if needs.script {
         policy.push_str("; script-src 'self'");
     }
-    if needs.leads_anywhere {
-        return policy;
-    }
-    policy.push_str("; form-action 'self'");
-    if let Some(url) = &needs.leads_to {
-        policy.push_str(" https:");
-        match scheme(url).as_deref() {
-            None | Some("https") => {}
-            Some(scheme) => {
-                policy.push(' ');
-                policy.push_str(scheme);
-                policy.push(':');
-            }
-        }
+    if !needs.leads_anywhere {
+        policy.push_str("; form-action 'self'");
     }
     policy
 }
@@ -133,15 +117,6 @@ fn add_sources(policy: &mut String, sources: BTreeSet<String>) {
         policy.push(' ');
         policy.push_str(&source);
     }
-}
-
-/// The scheme of a URL, if a policy can contain it.
-fn scheme(url: &str) -> Option<String> {
-    let (scheme, _) = url.split_once(':')?;
-    let mut chars = scheme.chars();
-    let valid = chars.next().is_some_and(|c| c.is_ascii_alphabetic())
-        && chars.all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'));
-    valid.then(|| scheme.to_ascii_lowercase())
 }
 
 /// Whether a browser can load a URL as a picture in a page.
@@ -170,37 +145,35 @@ fn origin(url: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn policy_of(leads_to: Option<&str>, picture: Option<&str>) -> String {
+    fn policy_of(picture: Option<&str>) -> String {
         policy(&Needs {
-            leads_to: leads_to.map(Into::into),
             picture: picture.map(Into::into),
             ..Needs::default()
         })
     }
 
     #[test]
-    fn forms_may_lead_where_the_service_is_and_nowhere_else() {
-        assert!(policy_of(None, None).ends_with("form-action 'self'"));
-        let https = policy_of(Some("https://a.edu/x"), None);
-        assert!(https.ends_with("form-action 'self' https:"), "{https}");
-        let http = policy_of(Some("HTTP://127.0.0.1:9000/"), None);
-        assert!(http.ends_with("form-action 'self' https: http:"), "{http}");
-        let app = policy_of(Some("edu.campus.app://cas"), None);
-        assert!(app.ends_with("https: edu.campus.app:"), "{app}");
+    fn only_a_page_that_leads_nowhere_restricts_forms() {
+        assert!(policy_of(None).ends_with("form-action 'self'"));
+        let leading = policy(&Needs {
+            leads_anywhere: true,
+            ..Needs::default()
+        });
+        assert!(!leading.contains("form-action"), "{leading}");
     }
 
     #[test]
     fn nothing_can_be_injected_into_the_policy() {
         for bad in ["x; script-src *://a", "a b://c", "\u{e9}://x", "://"] {
-            let with = policy_of(Some(bad), Some(bad));
+            let with = policy_of(Some(bad));
             assert!(!with.contains('*') && !with.contains("a b"), "{with}");
         }
-        let picture = policy_of(None, Some("https://img.edu:8443/a.png; x"));
+        let picture = policy_of(Some("https://img.edu:8443/a.png; x"));
         assert!(
             picture.contains("img-src 'self' https://img.edu:8443;"),
             "{picture}"
         );
-        let bad = policy_of(None, Some("https://img.edu;script-src/"));
+        let bad = policy_of(Some("https://img.edu;script-src/"));
         assert!(bad.contains("img-src 'self';"), "{bad}");
     }
 

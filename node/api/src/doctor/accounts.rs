@@ -20,3 +20,17 @@ pub(super) fn examine(picture: &Picture) -> Option<Outcome> {
     );
     (!reasons.is_empty()).then_some(Outcome::Untested(why))
 }
+
+/// Castor cannot know whether the institution gives user names out again.
+pub(super) fn examine_subjects(picture: &Picture) -> Option<Outcome> {
+    const NAMED_MAX: usize = 5;
+    let all = &picture.clients_with_names;
+    let more = if all.len() > NAMED_MAX {
+        " and others"
+    } else {
+        ""
+    };
+    let named = all.get(..NAMED_MAX).unwrap_or(all).join(", ");
+    (!all.is_empty()).then(|| Outcome::Untested(format!("sub is the user name at {named}{more}, so the next owner of a name gets the account there. \
+             If you reuse names, move the accounts there to the new sub, and set subjectType to stable")))
+}

@@ -48,6 +48,8 @@ pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
         ("time-outs", hosts::times(&picture.settings)),
     ];
     checks.extend(accounts::examine(picture).map(|outcome| ("accounts after login", outcome)));
+    checks.extend(accounts::examine_subjects(picture).map(|outcome| ("reuse of sub", outcome)));
+    checks.extend(upstreams::examine_proxy(picture).map(|outcome| ("outbound proxy", outcome)));
     checks.extend(upstreams::examine(picture, now).map(|outcome| ("other providers", outcome)));
     checks
 }

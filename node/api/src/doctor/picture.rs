@@ -202,6 +202,12 @@ pub struct Picture {
     /// The IdPs whose users have no account.
     #[serde(default)]
     pub unchecked_providers: Vec<String>,
+    /// The OIDC clients whose `sub` is the user name.
+    #[serde(default)]
+    pub clients_with_names: Vec<String>,
+    /// A variable of the node's environment that names a proxy, while `outbound.proxy` is not set.
+    #[serde(default)]
+    pub ignored_proxy_variable: Option<String>,
     /// Why the health check of Duo has failed at the asked node.
     pub duo_failure: Option<String>,
     pub upstreams: Upstreams,

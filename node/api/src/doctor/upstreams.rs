@@ -181,6 +181,14 @@ fn templates(upstreams: &Upstreams) -> Vec<Finding> {
     findings.collect()
 }
 
+/// Castor does not follow the proxy variables of the environment.
+pub(super) fn examine_proxy(picture: &Picture) -> Option<Outcome> {
+    let variable = picture.ignored_proxy_variable.as_ref()?;
+    Some(Outcome::Untested(format!(
+        "Castor ignores {variable}; if it cannot reach an IdP or Duo, set outbound.proxy"
+    )))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -99,9 +99,9 @@ pub(super) fn add(args: &AddArgs) -> Done {
     document["serviceId"] = json!(connect::pattern_of(&uris));
     connect::identify(&mut document, args.public, &Rng::system());
     document["bypassApprovalPrompt"] = json!(!args.ask);
-    if args.offline {
-        let scopes = SCOPES.iter().chain(&["offline_access"]);
-        document["scopes"] = json!(["java.util.HashSet", scopes.collect::<Vec<_>>()]);
+    document["scopes"] = connect::scopes(args.offline);
+    if let Some(application) = application {
+        application.register_logout(&mut document);
     }
     if !args.claims.is_empty() {
         document["attributeReleasePolicy"] = connect::release(&args.claims);

@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::parameters::{ParameterLimits, Parameters};
+use crate::parameters::{ParameterLimits, Parameters, resources};
 use crate::redirect_uri::URI_MAX;
 use crate::{ParameterError, Secret};
 
@@ -68,6 +68,9 @@ pub enum Error {
     /// The definition does not allow a scope.
     #[error("this client may not ask for one of the scopes")]
     Scope,
+    /// A `resource` is not among the audiences of the definition (RFC 8707).
+    #[error("this client may not ask for one of the resources")]
+    Target,
     /// The person or the definition says no.
     #[error("access was denied")]
     AccessDenied,
@@ -102,6 +105,7 @@ impl Error {
             Self::RequestUri => "request_uri_not_supported",
             Self::UnauthorizedClient => "unauthorized_client",
             Self::Scope => "invalid_scope",
+            Self::Target => "invalid_target",
             Self::AccessDenied => "access_denied",
             Self::LoginRequired => "login_required",
             Self::ConsentRequired => "consent_required",
@@ -134,6 +138,8 @@ pub enum ResponseMode {
     Query,
     /// In the fields of a form that sends itself.
     FormPost,
+    /// In the fragment of a redirect, which only a script in the browser reads.
+    Fragment,
 }
 
 /// What an application asks for.
@@ -159,6 +165,9 @@ pub struct Request {
     pub claims: RequestedClaims,
     /// SHA-256 of a text that the application shows when it redeems the code.
     pub code_challenge: Option<String>,
+    /// The APIs for which it wants access tokens.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resources: Vec<String>,
 }
 
 /// Which pages may or must be shown.
@@ -218,6 +227,7 @@ fn response_mode(mode: &str) -> Result<ResponseMode, ParameterError> {
     match mode {
         "query" => Ok(ResponseMode::Query),
         "form_post" => Ok(ResponseMode::FormPost),
+        "fragment" => Ok(ResponseMode::Fragment),
         _ => Err(ParameterError::Malformed("response_mode")),
     }
 }
@@ -253,6 +263,7 @@ impl Request {
                 .get("claims")
                 .map_or(Ok(RequestedClaims::default()), RequestedClaims::read)?,
             code_challenge: challenge(&given)?,
+            resources: resources(pairs.iter().copied())?,
         })
     }
 
@@ -354,6 +365,10 @@ impl Sender {
         fields.extend(others.map(|(name, value)| (name, value.to_owned())));
         match self.mode {
             ResponseMode::FormPost => Answer::Form(self.redirect_uri.clone(), fields),
+            ResponseMode::Fragment => {
+                let fragment = add_query("?", &fields).replacen('?', "#", 1);
+                Answer::Redirect(format!("{}{fragment}", self.redirect_uri))
+            }
             ResponseMode::Query => Answer::Redirect(add_query(&self.redirect_uri, &fields)),
         }
     }

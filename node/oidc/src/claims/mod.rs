@@ -120,6 +120,53 @@ impl IdToken<'_> {
     }
 }
 
+/// What an access token says to an API: as a JWT (RFC 9068), or in the response of introspection (RFC 7662).
+#[derive(Clone)]
+pub struct AccessClaims<'a> {
+    /// The provider.
+    pub issuer: &'a str,
+    /// The user, or the client itself.
+    pub subject: &'a str,
+    /// The client.
+    pub client_id: &'a str,
+    /// The APIs that may accept it. Without any, that is the client.
+    pub audiences: &'a [String],
+    /// What was granted.
+    pub scopes: &'a [String],
+    /// When it was issued, if that is known.
+    pub issued: Option<Timestamp>,
+    /// When it ends.
+    pub expires: Timestamp,
+    /// Names it. It must not be a credential.
+    pub jti: &'a str,
+}
+
+impl AccessClaims<'_> {
+    /// The claims.
+    #[must_use]
+    pub fn claims(&self) -> Claims {
+        let audience: Value = match self.audiences {
+            [] => self.client_id.into(),
+            [one] => one.as_str().into(),
+            several => several.into(),
+        };
+        let all = [
+            ("iss", self.issuer.into()),
+            ("sub", self.subject.into()),
+            ("aud", audience),
+            ("client_id", self.client_id.into()),
+            ("scope", self.scopes.join(" ").into()),
+            ("exp", self.expires.as_second().into()),
+            ("jti", self.jti.into()),
+        ];
+        let issued = self.issued.map(|time| ("iat", time.as_second().into()));
+        all.into_iter()
+            .chain(issued)
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect()
+    }
+}
+
 /// A logout token: a session has ended, or all sessions of a person.
 #[derive(Clone)]
 pub struct LogoutToken<'a> {

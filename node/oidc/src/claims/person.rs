@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::Claims;
 
-/// The scopes of the standard, with their claims.
-pub const SCOPES: [(&str, &[&str]); 4] = [
+/// The scopes of the standard, and the usual `groups`, with their claims.
+pub const SCOPES: [(&str, &[&str]); 5] = [
     (
         "profile",
         &[
@@ -30,6 +30,7 @@ pub const SCOPES: [(&str, &[&str]); 4] = [
     ),
     ("email", &["email", "email_verified"]),
     ("address", &["address"]),
+    ("groups", &["groups"]),
     ("phone", &["phone_number", "phone_number_verified"]),
 ];
 
@@ -77,6 +78,8 @@ pub struct Names {
     pub attributes: BTreeMap<String, String>,
     /// The claims of further scopes.
     pub scopes: BTreeMap<String, Vec<String>>,
+    /// Whether the mail addresses of accounts are verified.
+    pub is_email_verified: bool,
 }
 
 impl Names {

@@ -34,6 +34,7 @@ fn names() -> Names {
     Names {
         attributes: [("email_verified".to_owned(), "verified".to_owned())].into(),
         scopes: [("campus".to_owned(), campus.to_vec())].into(),
+        is_email_verified: true,
     }
 }
 

@@ -201,6 +201,39 @@ impl Admin {
         }
     }
 
+    /// Creates an RSA key that signs, unless there is a key already.
+    pub(crate) async fn create_first_oidc_key(&self, actor: &Actor) -> Result<(), Box<Response>> {
+        let documents = self.documents()?;
+        if !keys(documents).is_empty() {
+            return Ok(());
+        }
+        let generate = || {
+            let key = PrivateKey::generate_rsa()?;
+            Some((jwk::thumbprint(key.public()), key.to_pem().ok()?))
+        };
+        let generated = tokio::task::spawn_blocking(generate).await.ok().flatten();
+        let (kid, pem) = generated.ok_or_else(|| {
+            Box::new(refusal(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "no key could be generated",
+            ))
+        })?;
+        let key = StoredKey {
+            state: KeyState::Active,
+            kid: kid.clone(),
+            private_key: pem.to_string(),
+        };
+        let texts = std::iter::once((kid, Some(key.to_text())));
+        self.save_signing_keys(
+            documents,
+            actor,
+            (OIDC_KEY, Action::OidcKeyChanged),
+            texts,
+            &Seen::Nothing,
+        )
+        .await
+    }
+
     /// All applications that speak OpenID Connect or OAuth 2. The secret of one in a file stays there.
     pub(super) fn oidc_clients(&self) -> Vec<OidcClient> {
         let snapshot = self.services.snapshot();

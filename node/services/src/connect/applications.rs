@@ -3,6 +3,8 @@
 //! The names of the settings are those of the applications' own manuals and sources. The texts are in `settings/`.
 
 use castor_api::oidc::{OidcAddresses, OidcClient};
+use castor_url::Url;
+use serde_json::Value as Json;
 
 /// A well-known application.
 #[derive(Debug)]
@@ -17,6 +19,10 @@ pub struct Application {
     pub place: &'static str,
     /// What follows the address in its redirect URIs. The first is the usual one.
     callbacks: &'static [&'static str],
+    /// The same for the endpoint that takes logout tokens, if it has one.
+    back_channel: Option<&'static str>,
+    /// The same for its `post_logout_redirect_uri`.
+    after_logout: &'static [&'static str],
     settings: &'static str,
 }
 
@@ -28,6 +34,8 @@ pub static APPLICATIONS: [Application; 10] = [
         example: "https://repository.example.org/server",
         place: "[dspace]/config/local.cfg",
         callbacks: &["/api/authn/oidc"],
+        back_channel: None,
+        after_logout: &[],
         settings: include_str!("settings/dspace.txt"),
     },
     Application {
@@ -36,6 +44,8 @@ pub static APPLICATIONS: [Application; 10] = [
         example: "https://git.example.org",
         place: "gitea admin",
         callbacks: &["/user/oauth2/castor/callback"],
+        back_channel: None,
+        after_logout: &["/"],
         settings: include_str!("settings/gitea.txt"),
     },
     Application {
@@ -44,6 +54,8 @@ pub static APPLICATIONS: [Application; 10] = [
         example: "https://gitlab.example.org",
         place: "/etc/gitlab/gitlab.rb",
         callbacks: &["/users/auth/openid_connect/callback"],
+        back_channel: None,
+        after_logout: &["/"],
         settings: include_str!("settings/gitlab.txt"),
     },
     Application {
@@ -52,6 +64,8 @@ pub static APPLICATIONS: [Application; 10] = [
         example: "https://grafana.example.org",
         place: "/etc/grafana/grafana.ini",
         callbacks: &["/login/generic_oauth"],
+        back_channel: None,
+        after_logout: &["/login"],
         settings: include_str!("settings/grafana.txt"),
     },
     Application {
@@ -60,6 +74,8 @@ pub static APPLICATIONS: [Application; 10] = [
         example: "https://hub.example.org",
         place: "jupyterhub_config.py",
         callbacks: &["/hub/oauth_callback"],
+        back_channel: None,
+        after_logout: &["/"],
         settings: include_str!("settings/jupyterhub.txt"),
     },
     Application {
@@ -68,6 +84,8 @@ pub static APPLICATIONS: [Application; 10] = [
         example: "https://id.example.org/realms/campus",
         place: "Identity providers > OpenID Connect v1.0",
         callbacks: &["/broker/castor/endpoint"],
+        back_channel: Some("/protocol/openid-connect/logout/backchannel-logout"),
+        after_logout: &["/broker/castor/endpoint/logout_response"],
         settings: include_str!("settings/keycloak.txt"),
     },
     Application {
@@ -76,6 +94,8 @@ pub static APPLICATIONS: [Application; 10] = [
         example: "https://www.example.org/secure",
         place: "Apache",
         callbacks: &["/redirect_uri"],
+        back_channel: Some("/redirect_uri?logout=backchannel"),
+        after_logout: &["/"],
         settings: include_str!("settings/mod_auth_openidc.txt"),
     },
     Application {
@@ -84,6 +104,8 @@ pub static APPLICATIONS: [Application; 10] = [
         example: "https://moodle.example.org",
         place: "Site administration > Server > OAuth 2 services > Custom",
         callbacks: &["/admin/oauth2callback.php"],
+        back_channel: None,
+        after_logout: &[],
         settings: include_str!("settings/moodle.txt"),
     },
     Application {
@@ -93,6 +115,8 @@ pub static APPLICATIONS: [Application; 10] = [
         place: "occ, user_oidc",
         // The second one counts where the web server does not rewrite addresses.
         callbacks: &["/apps/user_oidc/code", "/index.php/apps/user_oidc/code"],
+        back_channel: Some("/index.php/apps/user_oidc/backchannel-logout/castor"),
+        after_logout: &["/"],
         settings: include_str!("settings/nextcloud.txt"),
     },
     Application {
@@ -101,6 +125,8 @@ pub static APPLICATIONS: [Application; 10] = [
         example: "https://app.example.org",
         place: "oauth2-proxy.cfg",
         callbacks: &["/oauth2/callback"],
+        back_channel: None,
+        after_logout: &["/"],
         settings: include_str!("settings/oauth2-proxy.txt"),
     },
 ];
@@ -124,6 +150,32 @@ impl Application {
         callbacks.map(|end| format!("{address}{end}")).collect()
     }
 
+    /// The address of the application, from its redirect URIs.
+    fn address<'u>(&self, uris: &'u [String]) -> Option<&'u str> {
+        let first = uris.first()?;
+        self.callbacks
+            .iter()
+            .filter_map(|end| first.strip_suffix(end))
+            .min_by_key(|address| address.len())
+    }
+
+    /// Adds the logout URLs of the application to a definition that has its redirect URIs.
+    pub fn register_logout(&self, document: &mut Json) {
+        let uris = document["serviceId"]
+            .as_str()
+            .and_then(super::uris_of)
+            .unwrap_or_default();
+        let Some(address) = self.address(&uris) else {
+            return;
+        };
+        let ends = self.back_channel.iter().chain(self.after_logout);
+        let urls: Vec<String> = ends.map(|end| format!("{address}{end}")).collect();
+        if !urls.is_empty() {
+            document["logoutUrl"] = urls.join(",").into();
+            document["logoutType"] = self.back_channel.map_or("NONE", |_| "BACK_CHANNEL").into();
+        }
+    }
+
     /// Whether redirect URIs are where this application has them.
     pub fn fits(&self, uris: &[String]) -> bool {
         let usual = self.callbacks.first();
@@ -138,6 +190,9 @@ impl Application {
                 "authorization_endpoint" => &provider.authorization_endpoint,
                 "token_endpoint" => &provider.token_endpoint,
                 "userinfo_endpoint" => &provider.userinfo_endpoint,
+                "end_session_endpoint" => &provider.end_session_endpoint,
+                "address" => self.address(&client.redirect_uris).or(Some(self.example))?,
+                "provider_host" => Url::parse(&provider.issuer)?.host_and_port(),
                 "client_id" => &client.client_id,
                 "client_secret" => client.client_secret.as_deref().unwrap_or(NO_SECRET),
                 "redirect_uri" => client.redirect_uris.first()?,

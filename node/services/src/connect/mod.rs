@@ -15,7 +15,7 @@ use serde_json::{Value as Json, json};
 
 use super::address::{SPECIAL, literal};
 use super::definition::RegisteredService;
-use super::oidc::{ClientProof, RedirectUris};
+use super::oidc::{ClientProof, OFFLINE_ACCESS, RedirectUris};
 
 /// The class of definitions for such applications.
 pub const CLASS: &str = "org.apereo.cas.services.OidcRegisteredService";
@@ -99,8 +99,20 @@ pub fn begin(id: u64) -> Json {
         // Whoever registers an application here has decided already.
         "bypassApprovalPrompt": true,
         "generateRefreshToken": true,
-        "scopes": ["java.util.HashSet", SCOPES],
+        "scopes": scopes(false),
+        "subjectType": "stable",
     })
+}
+
+/// The `scopes` of a new definition.
+pub fn scopes(has_offline_access: bool) -> Json {
+    let others = ["groups"]
+        .into_iter()
+        .chain(has_offline_access.then_some(OFFLINE_ACCESS));
+    json!([
+        "java.util.HashSet",
+        SCOPES.into_iter().chain(others).collect::<Vec<_>>()
+    ])
 }
 
 /// The `serviceId` for exactly these redirect URIs.
@@ -124,7 +136,7 @@ pub fn uris_of(pattern: &str) -> Option<Vec<String>> {
 /// keep no secret, and get none; nor does an application that `is_public`.
 pub fn identify(document: &mut Json, is_public: bool, rng: &Rng) {
     let pattern = document["serviceId"].as_str().unwrap_or_default();
-    let is_program = pattern.split('|').any(|uri| !uri.starts_with("http"));
+    let is_program = pattern.split('|').all(|uri| !uri.starts_with("http"));
     let name = document["name"].as_str().unwrap_or_default().to_lowercase();
     let words = name.split(|c: char| !c.is_ascii_alphanumeric());
     let mut words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
@@ -170,7 +182,7 @@ pub fn client(service: &RegisteredService) -> Option<OidcClient> {
         file: None,
         client_id: terms.client_id.clone(),
         client_secret: match &terms.proof {
-            ClientProof::Secret(secret) => Some(secret.to_string()),
+            ClientProof::Secret(secrets) => secrets.last().map(|secret| secret.to_string()),
             ClientProof::Keys(_) | ClientProof::Public => None,
         },
         token_endpoint_auth_method: match terms.proof {

@@ -334,7 +334,11 @@ impl RegisteredService {
         if self.id < 0 {
             fields.error_at("id", "must be a number from 0 upwards");
         }
-        if self.logout_type == LogoutType::None && !self.logout_urls.is_empty() {
+        // An OIDC client may send the browser there after a logout.
+        if self.logout_type == LogoutType::None
+            && !self.logout_urls.is_empty()
+            && self.oidc.is_none()
+        {
             fields.warn_at("logoutUrl", "has no effect with logoutType NONE");
         }
         if self.encrypts() && self.public_key.is_none() {

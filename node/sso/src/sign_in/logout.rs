@@ -204,9 +204,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// The page that asks whether somebody wants to sign out. Its form goes to `/logout` with the parameters of `query`, and
-    /// may lead to `next`.
-    pub fn ask_whether_to_sign_out(&self, query: Option<&str>, next: Option<String>) -> Response {
+    /// The page that asks whether somebody wants to sign out. Its form goes to `/logout` with the parameters of `query`.
+    pub fn ask_whether_to_sign_out(&self, query: Option<&str>) -> Response {
         let (proof, cookie) = self.new_proof().unzip();
         let asked = query.unwrap_or_default().split('&');
         let asked = asked.filter(|pair| !pair.is_empty() && pair.split('=').next() != Some(PROOF));
@@ -216,9 +215,7 @@ impl RequestContext<'_> {
             pairs => format!("{}{LOGOUT}?{}", self.sso.prefix(), pairs.join("&")),
         };
         let needs = Needs {
-            // The form may lead to a redirect, which the security policy of the page has to allow: to the next page, or
-            // to applications that only the browser can tell.
-            leads_to: Some(next.unwrap_or_else(|| "https:".to_owned())),
+            leads_anywhere: true,
             ..Needs::default()
         };
         let mut response = self.page(StatusCode::OK, &Page::SignOut { action }, &needs);
@@ -243,14 +240,13 @@ impl RequestContext<'_> {
         &self,
         application: Option<&str>,
         last: Option<Last>,
-        next: Option<String>,
     ) -> Option<Response> {
         let (ring, nonce) = (self.sso.tickets.keyring(), self.sso.nonce());
         // A text in any case, as older nodes read it. No address is empty.
         let text = serde_json::to_vec(&(application.unwrap_or_default(), last)).ok()?;
         let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, CONTEXT, nonce, &text).ok()?;
         let query = format!("{ASKED_BY}={}", sealed.to_text());
-        Some(self.ask_whether_to_sign_out(Some(&query), next))
+        Some(self.ask_whether_to_sign_out(Some(&query)))
     }
 
     /// The application that [asked](Self::ask_for_application), and where the browser ends.

@@ -400,7 +400,7 @@ impl RequestContext<'_> {
     /// A page whose form goes to an application by itself, or by a button where there is no script.
     pub fn post_page(&self, to: &str, service: &str, fields: Vec<(String, String)>) -> Response {
         let needs = Needs {
-            leads_to: Some(to.to_owned()),
+            leads_anywhere: true,
             script: true,
             ..Needs::default()
         };

@@ -75,6 +75,11 @@ pub trait Onward: Debug + Send + Sync {
         None
     }
 
+    /// If the service wants the user to choose an account: the same request for a login with another one.
+    fn with_other_account(&self, _context: &RequestContext<'_>) -> Option<FlowState> {
+        None
+    }
+
     /// The name that the person probably types.
     fn login_hint(&self) -> Option<&str> {
         None
@@ -101,8 +106,6 @@ pub struct Target {
     pub address: String,
     /// Its definition.
     pub registered: Arc<RegisteredService>,
-    /// Where the browser goes after the sign-in, which the security policy of the page has to allow.
-    pub leads_to: Option<String>,
     /// Whether the application requires fresh credentials, whatever the rest of the request says.
     pub renew: bool,
     /// The way there.

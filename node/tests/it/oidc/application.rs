@@ -200,6 +200,26 @@ impl Stage {
         Self::with(nodes, options).await
     }
 
+    /// One node that knows only [`NOTES`], with further members in its definition.
+    pub(super) async fn with_notes(more: Value) -> Self {
+        let mut definition = json!({
+         "@class": "org.apereo.cas.services.OidcRegisteredService", "id": 90, "name": "Notes", "serviceId": NOTES.redirect_uri,
+         "clientId": NOTES.client_id, "clientSecret": NOTES.secret, "generateRefreshToken": true, "bypassApprovalPrompt": true,
+         "scopes": ["openid", "profile", "email", "groups"],
+        });
+        let members = definition.as_object_mut().unwrap();
+        members.extend(more.as_object().unwrap().clone());
+        members.retain(|_, value| !value.is_null());
+        Self::with(
+            1,
+            Options {
+                services: vec![definition.to_string().leak()],
+                ..Options::default()
+            },
+        )
+        .await
+    }
+
     /// The same with other applications.
     pub(super) async fn with(nodes: usize, mut options: Options) -> Self {
         let public_url = ("http.public_url", "https://sso.example.edu/cas");

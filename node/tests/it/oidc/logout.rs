@@ -121,7 +121,7 @@ async fn who_was_asked_returns_to_an_application_that_names_itself() {
         let (mut browser, _) = stage.at_notes().await;
         let page = stage.log_out(&mut browser, &[name, OWN, STATE]).await;
         let policy = page.header("content-security-policy");
-        assert!(policy.contains("form-action 'self' https:"), "{page:?}");
+        assert!(!policy.contains("form-action"), "{page:?}");
         let answer = stage.confirm(&mut browser, &page).await;
         assert_eq!(answer.header("location"), format!("{}?state=x", OWN.1));
     }

@@ -1,6 +1,8 @@
 //! The OpenID Connect provider: what applications get from it, and what strangers do not.
 
+mod apis;
 mod application;
+mod apps;
 mod claims;
 mod client_credentials;
 mod clients;

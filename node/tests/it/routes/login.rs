@@ -25,7 +25,7 @@ async fn without_a_session_the_form_is_shown() {
     assert!(page.body.contains(action), "{}", page.body);
     assert_eq!(page.header("cache-control"), "no-store");
     let policy = page.header("content-security-policy");
-    assert!(policy.contains("default-src 'none'") && policy.ends_with("form-action 'self' https:"));
+    assert!(policy.contains("default-src 'none'") && !policy.contains("form-action"));
     assert!(page.tgc().is_none());
     let plain = browser.get(router, "/cas/login").await;
     assert!(
@@ -114,7 +114,7 @@ async fn tickets_go_back_by_redirect_form_or_header() {
     );
     assert!(post.body.contains("<button"), "works without scripts");
     let policy = post.header("content-security-policy");
-    assert!(policy.contains("script-src 'self'") && policy.contains("form-action 'self' https:"));
+    assert!(policy.contains("script-src 'self'") && !policy.contains("form-action"));
     let header = browser.get(router, &with("HEADER")).await;
     assert_eq!(header.status, 200);
     assert!(header.header("ticket").starts_with("ST-"));

@@ -51,7 +51,7 @@ async fn who_wishes_it_is_asked_before_the_next_application_but_not_right_after_
         assert!(page.body.contains(part), "{part}\n{}", page.body);
     }
     let policy = page.header("content-security-policy");
-    assert!(policy.ends_with("form-action 'self' https:"), "{policy}");
+    assert!(!policy.contains("form-action"), "{policy}");
     let granted = |actions: Vec<String>| {
         let created = actions.iter().filter(|a| *a == "SERVICE_TICKET_CREATED");
         created.count()

@@ -207,6 +207,8 @@ pub struct WarnPage {
     pub address: String,
     /// The signed-in user.
     pub username: String,
+    /// Where the user logs in with another account, if the service asks which one to use.
+    pub other_account_url: Option<String>,
 }
 
 /// The kinds of error pages.
@@ -472,6 +474,7 @@ fn warn_context(warn: &WarnPage, stay_url: &str, texts: &Texts) -> Value {
         address => warn.address.as_str(),
         warn_text => emphasised(texts, "warn_text", &warn.service.name),
         username => warn.username.as_str(),
+        other_account_url => warn.other_account_url.as_deref(),
         stay_url,
         flow_fields => Value::from_safe_string(flow_fields(&warn.execution, "proceed")),
     }

@@ -158,6 +158,7 @@ pub(super) fn full_warn() -> WarnPage {
         service: full_service(),
         address: "https://app.example.edu".into(),
         username: "casuser".into(),
+        other_account_url: None,
     }
 }
 

@@ -495,6 +495,8 @@ impl Admin {
             in_federation: self.is_in_federation(),
             without_duo: self.without_duo(),
             unchecked_directories: accounts::unchecked_directories(&self.config.load()),
+            clients_with_names: accounts::clients_with_names(&self.services),
+            ignored_proxy_variable: accounts::ignored_proxy_variable(&self.config.load()),
             unchecked_providers: accounts::unchecked_providers(&self.config.load()),
             duo_failure,
             upstreams,

@@ -95,6 +95,10 @@ fn routes(console: &Console) -> Router<Console> {
         .route(&console.at(PATH), get(list))
         .route(&console.at("/applications/save"), post(edit::save))
         .route(&console.at("/applications/change"), post(history::change))
+        .route(
+            &console.at("/applications/oidc-key"),
+            post(oidc::create_key),
+        )
         .route(&console.at("/applications/{id}"), get(edit::show))
         .route(
             &console.at("/applications/{id}/history"),

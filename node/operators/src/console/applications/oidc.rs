@@ -1,5 +1,6 @@
 //! What only the form of an application with OpenID Connect has, and what operators type into the application afterwards.
 
+use axum::response::Response;
 use castor_api::oidc::OidcClient;
 use castor_config::clock::Rng;
 use castor_services::connect::applications::{APPLICATIONS, Application};
@@ -79,7 +80,23 @@ impl OidcFields {
     pub(super) fn identify(&self, document: &mut Json) {
         if document["clientId"].is_null() {
             connect::identify(document, self.runs == "device", &Rng::system());
+            if let Some(application) = Application::find(&self.app) {
+                application.register_logout(document);
+            }
         }
+    }
+}
+
+/// `POST /console/applications/oidc-key`: creates the first signing key.
+pub(super) async fn create_key(request: SignedInRequest) -> Response {
+    match request
+        .site
+        .admin
+        .create_first_oidc_key(&request.actor())
+        .await
+    {
+        Ok(()) => request.done(super::PATH, "oidc_key_created", &[]),
+        Err(_) => request.refused(super::PATH, "oidc_key_not_created", &[]),
     }
 }
 

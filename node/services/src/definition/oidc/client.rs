@@ -28,7 +28,7 @@ fn is_expression(text: &str) -> bool {
 
 /// The proof, and the file that has its keys.
 pub(super) fn proof(fields: &mut Fields<'_, '_>) -> (ClientProof, Option<KeyPlace>) {
-    let secret = secret(fields);
+    let secrets = secrets(fields);
     let method = fields.text(METHOD).unwrap_or_default();
     match method.trim() {
         "private_key_jwt" => return keys(fields),
@@ -38,7 +38,7 @@ pub(super) fn proof(fields: &mut Fields<'_, '_>) -> (ClientProof, Option<KeyPlac
                         does";
             fields.warn_at(METHOD, says);
         }
-        "none" if secret.is_some() => {
+        "none" if !secrets.is_empty() => {
             let says = "lets in everybody who knows the clientId, although there is a clientSecret: remove one of them";
             fields.error_at(METHOD, says);
         }
@@ -50,18 +50,18 @@ pub(super) fn proof(fields: &mut Fields<'_, '_>) -> (ClientProof, Option<KeyPlac
     }
     // These keys encrypt tokens for the application, or say nothing.
     fields.ignore(&[KEYS]);
-    if secret.is_none() && method.trim() != "none" {
+    if secrets.is_empty() && method.trim() != "none" {
         let says = "is missing, so the application must use PKCE with S256: without it, everybody who knows the clientId could \
                     take its place. If that is meant, write tokenEndpointAuthenticationMethod none";
         fields.warn_at(SECRET, says);
     }
-    (
-        secret.map_or(ClientProof::Public, ClientProof::Secret),
-        None,
-    )
+    match secrets.is_empty() {
+        true => (ClientProof::Public, None),
+        false => (ClientProof::Secret(secrets), None),
+    }
 }
 
-fn secret(fields: &mut Fields<'_, '_>) -> Option<Secret> {
+fn secrets(fields: &mut Fields<'_, '_>) -> Vec<Secret> {
     let mut secrets: Vec<Zeroizing<String>> = fields
         .scalar(SECRET)
         .map(Zeroizing::new)
@@ -72,22 +72,22 @@ fn secret(fields: &mut Fields<'_, '_>) -> Option<Secret> {
         secrets.extend(one.scalar("value").map(Zeroizing::new));
         one.finish(Unknown::Refuse);
     });
-    let secret = secrets.pop()?;
-    if !secrets.is_empty() {
-        let says =
-            "has several secrets: write only the one that the application has, as clientSecret";
-        fields.error_at("clientSecrets", says);
-    }
-    if secret.starts_with("{cas-cipher}") {
+    if secrets
+        .iter()
+        .any(|secret| secret.starts_with("{cas-cipher}"))
+    {
         let says = "is encrypted with a key of Apereo CAS: write the secret itself, as the application has it";
         fields.error_at(SECRET, says);
-    } else if is_expression(&secret) {
+    } else if secrets.iter().any(|secret| is_expression(secret)) {
         fields.error_at(
             SECRET,
             "expressions are not evaluated; write the secret itself",
         );
     }
-    Some(secret.as_str().into())
+    secrets
+        .iter()
+        .map(|secret| secret.as_str().into())
+        .collect()
 }
 
 fn keys(fields: &mut Fields<'_, '_>) -> (ClientProof, Option<KeyPlace>) {

@@ -57,6 +57,7 @@ pub(super) fn read(
         subject: subject::read(fields, service_id),
         asks_consent: !fields.flag("bypassApprovalPrompt", false),
         audiences: fields.texts("audience").unwrap_or_default(),
+        has_jwt_access_tokens: fields.flag("jwtAccessToken", false),
         issuer: fields.web_url("idTokenIssuer"),
         key_file,
     };

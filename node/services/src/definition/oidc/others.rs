@@ -24,17 +24,11 @@ const CERTIFICATE: &str =
     "applications do not sign in with certificates here; use a clientSecret or private_key_jwt";
 
 /// Switches that say what the application gets; the usual value, and what to tell about the other one.
-const SWITCHES: [(&str, bool, &str); 3] = [
+const SWITCHES: [(&str, bool, &str); 2] = [
     (
         "signIdToken",
         true,
         "has no effect: every id_token is signed",
-    ),
-    (
-        "jwtAccessToken",
-        false,
-        "has no effect: access tokens are random texts. An application that reads them must ask the introspection or userinfo \
-         endpoint",
     ),
     (
         "implicit",

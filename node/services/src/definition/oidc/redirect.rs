@@ -1,6 +1,6 @@
 //! Reads the addresses to which answers may go. They stand in `serviceId`, which is a pattern.
 
-use castor_oidc::redirect_uri::check;
+use castor_oidc::redirect_uri::{check, is_app_scheme};
 
 use super::super::reader::Fields;
 use crate::address::literal;
@@ -41,6 +41,10 @@ pub(super) fn review(fields: &mut Fields<'_, '_>, uris: &RedirectUris, pattern: 
         RedirectUris::Exact(all) => {
             for (uri, error) in all.iter().filter_map(|one| Some((one, check(one).err()?))) {
                 fields.error_at(KEY, &format!("{uri} cannot be used: {error}"));
+            }
+            let schemes = all.iter().filter_map(|uri| Some(uri.split_once(':')?.0));
+            for scheme in schemes.filter(|scheme| is_app_scheme(scheme) && !scheme.contains('.')) {
+                fields.warn_at(KEY, &format!("any app can register the scheme {scheme}: prefer a reversed domain such as org.example.app, and use PKCE"));
             }
             return;
         }
@@ -97,7 +101,7 @@ fn alternatives(pattern: &str) -> Vec<&str> {
 fn domain(pattern: &str) -> Option<String> {
     let pattern = pattern.replace("\\/", "/");
     let scheme = pattern.split(':').next().and_then(literal);
-    if let Some(scheme) = scheme.filter(|scheme| scheme.contains('.') && pattern.contains(':')) {
+    if let Some(scheme) = scheme.filter(|scheme| is_app_scheme(scheme) && pattern.contains(':')) {
         return Some(format!("{scheme}:"));
     }
     let (_, rest) = pattern.split_once("://")?;

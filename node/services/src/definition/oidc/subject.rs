@@ -16,8 +16,11 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, service_id: &str) -> Subject {
     const KEY: &str = "subjectType";
     let kind = fields.text(KEY).unwrap_or_default();
     let is_pairwise = kind.trim().eq_ignore_ascii_case("pairwise");
-    if !is_pairwise && !["", "public"].contains(&kind.trim().to_ascii_lowercase().as_str()) {
-        fields.error_at(KEY, "must be public or pairwise");
+    let is_stable = kind.trim().eq_ignore_ascii_case("stable");
+    if !is_pairwise
+        && !["", "public", "stable"].contains(&kind.trim().to_ascii_lowercase().as_str())
+    {
+        fields.error_at(KEY, "must be public, stable or pairwise");
     }
     let place = fields.text("sectorIdentifierUri");
     let sector = sector(place.as_deref().unwrap_or(service_id)).to_owned();
@@ -25,6 +28,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, service_id: &str) -> Subject {
     let provider = fields.says(PROVIDER).then(|| fields.object(PROVIDER));
     let id = provider.flatten().and_then(generator);
     match (is_pairwise, id) {
+        (false, _) if is_stable => Subject::Stable,
         (false, None) => Subject::Public,
         (false, Some(_)) => {
             let says = "has no effect without subjectType pairwise, as in Apereo CAS: the application learns the user name";

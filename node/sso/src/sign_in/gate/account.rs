@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::Denial;
 use crate::sign_in::Sso;
 use crate::sign_in::request::RequestContext;
-use castor_authn::{AccountState, Admitted, Identity, Rejection};
+use castor_authn::{AccountState, Admitted, Identity};
 use castor_cluster::tickets::Session;
 use castor_services::authentication::{Authentication, AuthenticationMut, Unknown, UnknownCause};
 use castor_services::{attributes, rules};
@@ -49,8 +49,10 @@ pub fn to_principal(account: Admitted) -> Principal {
     }
     let mut marks = AuthenticationMut::of(&mut user);
     marks.clear();
-    if let Some(id) = account.details.identity.id() {
-        marks.set_account_id(id);
+    match &account.details.identity {
+        Identity::Id(id) => marks.set_account_id(id),
+        Identity::Name => marks.set_account_id(""),
+        Identity::Untold => {}
     }
     for attribute in unknown {
         marks.add_unknown(attribute);
@@ -73,9 +75,7 @@ pub(super) async fn check_account(
 ) -> Result<Option<Admitted>, Denial> {
     match sso.authn.check_account(&user.id, handler).await {
         AccountState::Active(account) => match account.details.identity.id() {
-            Some(id) if Authentication::of(user).is_other_account(id) => {
-                Err(Denial::AccountEnded(Rejection::UnknownUser))
-            }
+            Some(id) if Authentication::of(user).is_other_account(id) => Err(Denial::OtherOwner),
             _ => Ok(Some(*account)),
         },
         AccountState::Ended(rejection) => Err(Denial::AccountEnded(rejection)),

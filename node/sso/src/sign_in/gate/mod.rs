@@ -51,4 +51,4 @@ pub(super) use service_ticket::{ServiceTicketRequest, issue_service_ticket, take
 pub(super) use session::look_up;
 
 /// What nodes announce that have the gate. While an older node runs, users would go back and forth between two sets of rules.
-pub(super) const KNOWN_AS: &str = "gate";
+pub const KNOWN_AS: &str = "gate";

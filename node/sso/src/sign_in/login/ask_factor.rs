@@ -302,7 +302,7 @@ impl RequestContext<'_> {
             Some(_) => StatusCode::UNAUTHORIZED,
         };
         let needs = Needs {
-            leads_to: asked.leads_to(),
+            leads_anywhere: asked.target.is_some(),
             script: true,
             ..Needs::default()
         };

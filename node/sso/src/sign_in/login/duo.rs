@@ -253,7 +253,7 @@ impl RequestContext<'_> {
         let (asked, mut half, (failure, says)) = (waiting.asked, waiting.half, why);
         let reason = refused_factor::reason(FactorFailure::Duo(failure));
         let what = format!("{}: {says}", Factor::Duo.id());
-        let why = Why::new(reason, asked.address());
+        let why = Why::new(reason, asked.address()).saying(says);
         self.audit_refusal(Action::SecondFactorFailed, Some(&half.who), what, why);
         self.count_duo(match failure {
             DuoFailure::Denied => DuoOutcome::Denied,
@@ -288,7 +288,7 @@ impl RequestContext<'_> {
             help: self.factor_help(),
         });
         let needs = Needs {
-            leads_to: asked.leads_to(),
+            leads_anywhere: asked.target.is_some(),
             ..Needs::default()
         };
         let mut response = self.page(failure.status(), &Page::Duo(Box::new(page)), &needs);

@@ -292,7 +292,7 @@ impl RequestContext<'_> {
             help: self.help_with(Some(Failure::Account(AccountState::PasswordExpired))),
         };
         let needs = Needs {
-            leads_to: asked.leads_to(),
+            leads_anywhere: asked.target.is_some(),
             ..Needs::default()
         };
         let cookie = self.proof(&page.execution, None);
@@ -313,7 +313,7 @@ impl RequestContext<'_> {
             help: self.factor_help(),
         };
         let needs = Needs {
-            leads_to: asked.leads_to(),
+            leads_anywhere: asked.target.is_some(),
             ..Needs::default()
         };
         let cookie = self.proof(&page.execution, None);

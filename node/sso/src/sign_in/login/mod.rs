@@ -62,11 +62,6 @@ impl LoginRequest {
     fn address(&self) -> Option<&str> {
         self.target.as_ref().map(|target| target.address.as_str())
     }
-
-    /// Where the browser goes after the sign-in.
-    fn leads_to(&self) -> Option<String> {
-        self.target.as_ref()?.leads_to.clone()
-    }
 }
 
 /// Answers `GET /login`.
@@ -348,7 +343,7 @@ impl RequestContext<'_> {
             warn_checked: cookies::warns(self.headers),
         };
         let needs = Needs {
-            leads_to: asked.leads_to(),
+            leads_anywhere: asked.target.is_some(),
             picture,
             script: page.passkey.is_some(),
             fetched: page

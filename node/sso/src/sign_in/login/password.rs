@@ -46,7 +46,7 @@ impl RequestContext<'_> {
             not_taken,
         };
         let needs = Needs {
-            leads_to: asked.leads_to(),
+            leads_anywhere: asked.target.is_some(),
             ..Needs::default()
         };
         let status = if state.is_some() || not_taken.is_some() {

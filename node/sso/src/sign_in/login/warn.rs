@@ -82,12 +82,16 @@ impl RequestContext<'_> {
                 self.allow(&tgt.principal, &disclosed).await;
                 None
             }
+            (Some(_), Consent::NotAsked) if target.onward.with_other_account(self).is_some() => {
+                Some(Question::Proceed)
+            }
             (Some(disclosed), _) => Some(Question::Allow(disclosed)),
             (None, Consent::Given(_)) => None,
             (None, Consent::Unclear(_)) => Some(Question::Proceed),
             (None, Consent::NotAsked) => {
                 let wished = self.offers_warn() && cookies::warns(self.headers);
-                wished.then_some(Question::Proceed)
+                (wished || target.onward.with_other_account(self).is_some())
+                    .then_some(Question::Proceed)
             }
         }
     }
@@ -131,7 +135,7 @@ impl RequestContext<'_> {
         let own = matches!(question, Question::Allow(_)).then(|| target.onward.recipient(self));
         let (service, address) = own.flatten().unwrap_or_else(usual);
         let needs = Needs {
-            leads_to: asked.leads_to(),
+            leads_anywhere: asked.target.is_some(),
             picture: service.logo.clone(),
             ..Needs::default()
         };
@@ -144,6 +148,10 @@ impl RequestContext<'_> {
                 service,
                 address,
                 username: session.tgt.principal.id.clone(),
+                other_account_url: target
+                    .onward
+                    .with_other_account(self)
+                    .map(|flow| self.login_page(&flow)),
             })),
             Question::Allow(disclosed) => {
                 let kind = match noticed(&disclosed.application) {
