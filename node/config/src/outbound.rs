@@ -16,6 +16,8 @@ section! {
         /// HTTP proxy for these requests. The proxy then resolves host names, and its rules decide
         /// which addresses may be called.
         proxy: Option<ProxyUrl> = "", Shared;
+        /// File with `USER:PASSWORD`, for a proxy that asks for basic authentication.
+        proxy_credentials_file: Option<PathBuf> = "", Reload;
         /// Hosts that Castor calls without the proxy: a name, an address, or a domain with a
         /// leading dot for all names in it.
         no_proxy: Vec<HostSuffix> = "", Shared;
@@ -29,9 +31,10 @@ section! {
         /// Longest time for one request, including the time that it waits for its turn. The metadata of a
         /// federation may take two hours, as long as each minute brings 64 KiB of it.
         timeout: Period = "5s" in "500ms"..="2m", Shared;
-        /// Largest number of requests at the same time. Further ones wait for their turn.
+        /// Largest number of requests at the same time. Further ones wait for their turn. Requests to IdPs and Duo are counted
+        /// apart, with a limit of at least 512.
         max_concurrent: usize = "64" in "1"..="1000", Shared;
-        /// Largest number of requests to one host at the same time.
+        /// Largest number of requests to one host at the same time. For IdPs and Duo it is at least 256.
         max_per_host: usize = "8" in "1"..="1000", Shared;
     }
 }
@@ -57,7 +60,7 @@ impl Value for ProxyUrl {
             let rest = text.strip_prefix("http://").ok_or_else(Mismatch::default)?;
             if rest.contains('@') {
                 return Err(Mismatch::because(
-                    "a proxy with a password is not supported",
+                    "write USER:PASSWORD into a file, and name it in outbound.proxy_credentials_file",
                 ));
             }
             let place = rest.strip_suffix('/').unwrap_or(rest);

@@ -197,8 +197,13 @@ fn upstreams(config: &Config) -> Result<Vec<Arc<Provider>>, Problem> {
 }
 
 fn trust(config: &Config) -> Result<Trust, Problem> {
-    let authorities = config.outbound.ca_file.as_deref();
-    Trust::load(authorities).map_err(|error| Problem::about(error, authorities))
+    let settings = &config.outbound;
+    let files = settings
+        .ca_file
+        .iter()
+        .chain(&settings.proxy_credentials_file);
+    Trust::from_settings(settings)
+        .map_err(|error| Problem::about(error, files.map(PathBuf::as_path)))
 }
 
 fn pages(config: &Config) -> Result<Web, Problem> {

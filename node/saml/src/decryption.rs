@@ -98,7 +98,7 @@ impl<'a> Decrypter<'a> {
             .flat_map(|parent| parent.children(ENCRYPTION, "EncryptedKey"));
         let key = keys.find_map(|key| self.decrypt_key(key))?;
         let text = mode.decrypt(&key, &mut content)?;
-        let element = read_inside(text, encrypted, &Limits::MESSAGE).ok()?;
+        let element = read_inside(text, encrypted, &Limits::RESPONSE).ok()?;
         element.is(ASSERTION, name).then_some(element)
     }
 

@@ -176,9 +176,14 @@ fn cluster_certificate(reloader: &mut Reloader, node: NodeName, shared: &Shared)
 
 fn outbound_trust(reloader: &mut Reloader, shared: &Shared) {
     let (live, outbound) = (shared.live.clone(), shared.outbound.clone());
-    let files: Vec<PathBuf> = live.load().outbound.ca_file.iter().cloned().collect();
+    let settings = live.load().outbound.clone();
+    let files: Vec<PathBuf> = settings
+        .ca_file
+        .into_iter()
+        .chain(settings.proxy_credentials_file)
+        .collect();
     reloader.add("outbound", files, move || {
-        let trust = Trust::load(live.load().outbound.ca_file.as_deref());
+        let trust = Trust::from_settings(&live.load().outbound);
         outbound.set_trust(trust.map_err(|error| error.to_string())?);
         Ok(())
     });

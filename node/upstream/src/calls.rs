@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use crate::exchange::{Cause, Failure, invalid};
 
 /// Longest answer but metadata, in bytes.
-const ANSWER_MAX: usize = 256 << 10;
+const ANSWER_MAX: usize = 768 << 10;
 /// How slowly metadata may come while nobody waits for it.
 const SLOW_LINE: Patience = Patience {
     pause: Duration::from_secs(20),
@@ -106,6 +106,10 @@ impl<'a> Calls<'a> {
             Err(error @ CallError::Tls(..)) => Err(Cause::Silent.because(format!(
                 "{error}; an authority of your own belongs in outbound.ca_file"
             ))),
+            Err(error @ CallError::Proxy(..)) => Err(invalid(error)),
+            Err(error @ (CallError::Connect(..) | CallError::Name(_))) => {
+                Err(Cause::Silent.because(format!("{error}; behind a proxy, set outbound.proxy")))
+            }
             Err(error) => Err(Cause::Silent.because(error)),
         }
     }

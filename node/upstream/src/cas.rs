@@ -26,7 +26,8 @@ impl Cas {
         request: &Request,
         mut fields: Vec<(&'static str, String)>,
     ) -> String {
-        fields.extend(request.force.then(|| ("renew", "true".to_owned())));
+        fields
+            .extend((request.force || request.other_account).then(|| ("renew", "true".to_owned())));
         let url = format!("{}{path}", self.0.url.trim_end_matches('/'));
         add_query(&url, &fields)
     }
@@ -59,7 +60,7 @@ impl Cas {
             ..Question::default()
         };
         let text = calls.text(path, question).await?;
-        let root = xml::read(text.trim_start().as_bytes(), &Limits::MESSAGE);
+        let root = xml::read(text.trim_start().as_bytes(), &Limits::RESPONSE);
         let root = root.map_err(|error| invalid(format!("{path}: {error}")))?;
         let mut claims = Claims {
             attributes: read(&root)?,
@@ -82,7 +83,7 @@ impl Cas {
     /// Nobody signs such a request. Only those who took part in the sign-in know its ticket.
     pub(crate) fn logout(provider: &Provider, message: &Message<'_>) -> Result<Logout, Failure> {
         let text = message.one("logoutRequest").unwrap_or_default();
-        let root = xml::read(text.trim_start().as_bytes(), &Limits::MESSAGE).map_err(invalid)?;
+        let root = xml::read(text.trim_start().as_bytes(), &Limits::RESPONSE).map_err(invalid)?;
         let ticket = root
             .required(PROTOCOL, "SessionIndex")
             .and_then(Element::text);

@@ -24,6 +24,8 @@ pub struct Request {
     pub began: u64,
     /// The person has to prove anew who they are.
     pub force: bool,
+    /// The user wants another account than the one that is logged in there.
+    pub other_account: bool,
     /// One of these ways of signing in is wanted.
     pub contexts: Vec<String>,
     /// The member of a federation that the person has chosen.
@@ -90,6 +92,8 @@ pub struct Claims {
     pub aliases: Vec<String>,
     /// Whom the person can ask there.
     pub help: Option<String>,
+    /// Why an optional call, such as userinfo, brought nothing. The claims that are missing are unknown then.
+    pub incomplete: Option<String>,
 }
 
 /// The claims by which IdPs say whether they have verified the mail address.
@@ -239,6 +243,19 @@ fn harmless(words: &str, most: usize) -> String {
     words
         .map(|c| if c.is_control() { ' ' } else { c })
         .collect()
+}
+
+/// Whether the words of an IdP say that the user has cancelled. The protocols have no code for that.
+pub(crate) fn is_cancel(words: &str) -> bool {
+    const SIGNS: [&str; 5] = [
+        "cancel",
+        "user denied",
+        "user has denied",
+        "user declined",
+        "consent denied",
+    ];
+    let words = words.to_ascii_lowercase().replace('_', " ");
+    SIGNS.iter().any(|sign| words.contains(sign))
 }
 
 /// The failure of an answer that does not count.

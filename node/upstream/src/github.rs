@@ -1,5 +1,6 @@
 //! GitHub, which speaks OAuth 2 without OpenID Connect: its API says who has signed in.
 
+use castor_config::clock;
 use castor_config::upstream;
 use castor_oidc::authorization::add_query;
 use castor_oidc::relying_party::attributes;
@@ -11,9 +12,11 @@ use zeroize::Zeroizing;
 use crate::calls::{Calls, Question};
 use crate::exchange::{Claims, Failure, Hop, Message, Request, invalid};
 use crate::oidc::code;
-use crate::provider::{Provider, secret};
+use crate::provider::{Provider, optional_call, secret};
 
 const MAIL: &str = "email";
+/// Most pages of mail addresses that are read.
+const PAGES_MAX: usize = 5;
 
 pub(crate) struct GitHub {
     site: String,
@@ -35,11 +38,15 @@ impl GitHub {
             None | Some("https://github.com") => {
                 ("https://github.com", "https://api.github.com".to_owned())
             }
+            Some(url) if url.ends_with(".ghe.com") => (url, url.replacen("://", "://api.", 1)),
             Some(url) => (url, format!("{url}/api/v3")),
         };
         Ok(Self {
             site: site.to_owned(),
-            api,
+            api: settings
+                .api_url
+                .as_ref()
+                .map_or(api, |url| url.trim_end_matches('/').to_owned()),
             client_id: settings.client_id.clone(),
             secret: secret("github.client_secret_file", &settings.client_secret_file)?,
         })
@@ -56,6 +63,9 @@ impl GitHub {
         if provider.named().contains(MAIL) {
             fields.push(("scope", "user:email".to_owned()));
         }
+        if request.other_account {
+            fields.push(("prompt", "select_account".to_owned()));
+        }
         add_query(&format!("{}/login/oauth/authorize", self.site), &fields).into()
     }
 
@@ -66,6 +76,7 @@ impl GitHub {
         request: &Request,
         message: &Message<'_>,
     ) -> Result<Claims, Failure> {
+        let began = clock::timer_now();
         let question = Question {
             url: &format!("{}/login/oauth/access_token", self.site),
             configured: &self.site,
@@ -82,24 +93,67 @@ impl GitHub {
         let token = tokens.get("access_token").and_then(Value::as_str);
         let token = token.ok_or_else(|| invalid("the provider gave no token"))?;
         let bearer = Zeroizing::new(format!("Bearer {token}"));
-        let urls = ["user", "user/emails"].map(|path| format!("{}/{path}", self.api));
-        let [user, addresses] = urls.each_ref().map(|url| Question {
-            url,
-            configured: &self.api,
-            authorization: Some(&bearer),
-            ..Question::default()
-        });
-        let mut user: Map<String, Value> = calls.json("/user", user).await?;
+        let url = format!("{}/user", self.api);
+        let mut user: Map<String, Value> =
+            calls.json("/user", self.question(&url, &bearer)).await?;
         // That of the profile says nothing about who owns it.
         user.remove(MAIL);
-        if provider.named().contains(MAIL) {
-            let addresses: Vec<Address> = calls.json("/user/emails", addresses).await?;
-            let own = addresses.into_iter().find(|it| it.primary && it.verified);
-            user.extend(own.map(|own| (MAIL.to_owned(), own.email.into())));
-        }
-        Ok(Claims {
+        let mut claims = Claims {
             attributes: attributes(&user),
             ..Claims::default()
-        })
+        };
+        if provider.named().contains(MAIL) {
+            match optional_call(began, self.fetch_mail(calls, &bearer)).await {
+                Ok(own) => claims
+                    .attributes
+                    .extend(own.map(|own| (MAIL.to_owned(), vec![own]))),
+                Err(failure) => provider.do_without(&mut claims, failure)?,
+            }
+        }
+        Ok(claims)
+    }
+
+    fn question<'a>(&'a self, url: &'a str, bearer: &'a str) -> Question<'a> {
+        Question {
+            url,
+            configured: &self.api,
+            authorization: Some(bearer),
+            ..Question::default()
+        }
+    }
+
+    /// The primary mail address, if it is verified.
+    async fn fetch_mail(&self, calls: &Calls<'_>, bearer: &str) -> Result<Option<String>, Failure> {
+        for page in 1..=PAGES_MAX {
+            // Not the address in `Link`: the token must not go to another host.
+            let query = if page > 1 {
+                format!("?page={page}")
+            } else {
+                String::new()
+            };
+            let answer = calls
+                .ask(self.question(&format!("{}/user/emails{query}", self.api), bearer))
+                .await?;
+            let addresses: Vec<Address> = serde_json::from_slice(&answer.body).map_err(|_| {
+                invalid(format!(
+                    "/user/emails: the answer is {}, without addresses",
+                    answer.status
+                ))
+            })?;
+            let primary = addresses.into_iter().find(|address| address.primary);
+            let mut links = answer
+                .headers
+                .get_all(http::header::LINK)
+                .iter()
+                .filter_map(|value| value.to_str().ok());
+            if primary.is_some() || !links.any(|link| link.contains("rel=\"next\"")) {
+                return Ok(primary
+                    .filter(|address| address.verified)
+                    .map(|address| address.email));
+            }
+        }
+        Err(invalid(
+            "/user/emails: the primary address is not on the first pages",
+        ))
     }
 }

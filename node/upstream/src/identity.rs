@@ -8,7 +8,7 @@ use castor_config::Config;
 use castor_config::upstream::{Account, HANDLER, Protocol, is_mail_claim};
 use castor_proto::ticket::Principal;
 use castor_services::attributes::{self, Attributes};
-use castor_services::authentication::is_mark;
+use castor_services::authentication::{UnknownCause, is_mark};
 use castor_services::factors::Factor;
 
 use crate::exchange::{Cause, Claims, Failure};
@@ -24,8 +24,8 @@ pub struct Person {
     pub account: Admitted,
     /// The attributes that came from the provider.
     pub added: Vec<String>,
-    /// Those that would have come, but the provider sent only a reference.
-    pub withheld: Vec<String>,
+    /// Those that the provider may have, but did not send.
+    pub unknown: Vec<(String, UnknownCause)>,
     /// The id of the second factor for which the sign-in counts.
     pub factor: Option<String>,
 }
@@ -50,13 +50,17 @@ impl Provider {
         let mut account = found.map_err(|it| it.of_user(&name))?;
         let own = &mut account.principal.attributes;
         let comes_in = |name: &String| attributes::get(own, name).is_none() && !is_mark(name);
-        let withheld = settings
+        let find_cause = |theirs: &str| match claims.withholds(theirs) {
+            true => Some(UnknownCause::Withheld),
+            false => (claims.incomplete.is_some() && claims.values(theirs).is_empty())
+                .then_some(UnknownCause::SourceDown),
+        };
+        let wanted = settings
             .attributes
             .iter()
-            .filter(|(theirs, _)| claims.withholds(theirs));
-        let withheld = withheld
-            .map(|(_, ours)| ours.clone())
-            .filter(comes_in)
+            .filter(|(_, ours)| comes_in(ours));
+        let unknown = wanted
+            .filter_map(|(theirs, ours)| Some((ours.clone(), find_cause(theirs)?)))
             .collect();
         let mut added = self.attributes_in(claims);
         added.retain(|(name, _)| comes_in(name));
@@ -65,7 +69,7 @@ impl Provider {
         Ok(Person {
             account,
             added: names,
-            withheld,
+            unknown,
             factor: self.factor_in(claims),
         })
     }
@@ -106,7 +110,12 @@ impl Provider {
             true => value.to_ascii_lowercase(),
             false => value.clone(),
         };
-        if !settings.domains.is_empty() && !scope_of(&value).is_some_and(|it| self.has_domain(it)) {
+        let hosted = claims
+            .values("hd")
+            .first()
+            .filter(|_| self.has_hosted_domains());
+        let domain = scope_of(&value).or(hosted.map(String::as_str));
+        if !settings.domains.is_empty() && !domain.is_some_and(|it| self.has_domain(it)) {
             return refuse(format!("domains: {user} is not in one of them"));
         }
         for (name, wanted) in &settings.require {
@@ -130,6 +139,14 @@ impl Provider {
             )),
             None => refuse(format!("user_pattern: {user} does not match")),
         }
+    }
+
+    /// Whether `domains` may be about Google's claim `hd`, because the user name has no domain.
+    pub(crate) fn has_hosted_domains(&self) -> bool {
+        let settings = &self.settings;
+        settings.user == "sub"
+            && !settings.domains.is_empty()
+            && matches!(settings.protocol(), Some(Protocol::Oidc(_)))
     }
 
     pub(crate) fn has_domain(&self, domain: &str) -> bool {

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use castor_config::clock;
 use castor_config::percent::encode;
-use castor_config::upstream::{self, is_protected};
+use castor_config::upstream::{self, ClientAuthentication, is_protected};
 use castor_oidc::authorization::add_query;
 use castor_oidc::jwk::{Jwk, read_set};
 use castor_oidc::jws::{self, ClaimsSet};
@@ -17,10 +18,10 @@ use zeroize::Zeroizing;
 use crate::calls::{Calls, Question};
 use crate::exchange::VERIFIED;
 use crate::exchange::{
-    Cause, Claims, Failure, Hop, Logout, Message, RemoteSession, Request, invalid,
+    Cause, Claims, Failure, Hop, Logout, Message, RemoteSession, Request, invalid, is_cancel,
 };
 use crate::fetched::{Fetched, Need};
-use crate::provider::{Provider, secret};
+use crate::provider::{Provider, optional_call, secret};
 
 /// Longest id token that a session keeps for its sign-out, in bytes. Each node has it in memory, and an address must hold it.
 const HINT_MAX: usize = 3 << 10;
@@ -52,9 +53,18 @@ pub(crate) fn code<'a>(message: &Message<'a>) -> Result<&'a str, Failure> {
     let words = message.one("error_description").unwrap_or(error);
     let cause = match error {
         "unmet_authentication_requirements" => Cause::Context,
+        // Keycloak: the tab has waited too long, and a new request succeeds.
+        "temporarily_unavailable" if words == "authentication_expired" => Cause::Lost,
         "temporarily_unavailable" | "server_error" => Cause::Silent,
         // Providers say the same of somebody whom they do not admit, but with a reason.
         "access_denied" if words == error => Cause::Cancelled,
+        _ if [error, words]
+            .into_iter()
+            .chain(message.one("error_subcode"))
+            .any(is_cancel) =>
+        {
+            Cause::Cancelled
+        }
         _ => Cause::Refused,
     };
     let failure = cause.because(format!("the provider says {error}: {words}"));
@@ -91,9 +101,18 @@ impl Oidc {
 
     async fn fetch(&self, calls: &Calls<'_>) -> Result<Published, Failure> {
         let issuer = self.settings.issuer.trim_end_matches('/');
-        let url = format!("{issuer}/.well-known/openid-configuration");
-        let what = format!("oidc.issuer: {url}");
-        let document: Discovered = calls.json(&what, self.question(&url)).await?;
+        let (key, url) = match &self.settings.discovery_url {
+            Some(url) => ("discovery_url", url.clone()),
+            None => (
+                "issuer",
+                format!("{issuer}/.well-known/openid-configuration"),
+            ),
+        };
+        let question = Question {
+            configured: &url,
+            ..self.question(&url)
+        };
+        let document: Discovered = calls.json(&format!("oidc.{key}: {url}"), question).await?;
         if !document.is_of(issuer) {
             let says = format!(
                 "oidc.issuer: the provider calls itself {}; write that, if it is the right one",
@@ -134,6 +153,20 @@ impl Oidc {
         ];
         if request.force {
             fields.extend([("prompt", "login".to_owned()), ("max_age", "0".to_owned())]);
+        } else if request.other_account {
+            // Most others ignore `select_account`.
+            let issuer = &published.document.issuer;
+            let has_chooser =
+                issuer == GOOGLE || issuer.starts_with("https://login.microsoftonline.com/");
+            fields.push((
+                "prompt",
+                if has_chooser {
+                    "select_account"
+                } else {
+                    "login"
+                }
+                .to_owned(),
+            ));
         }
         if !request.contexts.is_empty() {
             fields.push(("acr_values", request.contexts.join(" ")));
@@ -154,6 +187,7 @@ impl Oidc {
         request: &Request,
         message: &Message<'_>,
     ) -> Result<Claims, Failure> {
+        let began = clock::timer_now();
         let published = self.published(calls, Need::Any).await?;
         let document = &published.document;
         // Otherwise this provider would get the code of another one.
@@ -197,16 +231,12 @@ impl Oidc {
             .zip(token("access_token"))
             && lacks(provider, &claims)
         {
-            self.complete(calls, &mut claims, [url, token, subject])
-                .await?;
+            match optional_call(began, self.fetch_userinfo(provider, calls, url, token)).await {
+                Ok(more) => add_userinfo(&mut claims, &more, subject)?,
+                Err(failure) => provider.do_without(&mut claims, failure)?,
+            }
         }
-        let is_true = |name: &&str| {
-            claims
-                .values(name)
-                .iter()
-                .any(|it| it == "true" || it == "1")
-        };
-        claims.is_mail_unverified = claims.denies_mail() || !VERIFIED.iter().any(is_true);
+        claims.is_mail_unverified = !is_mail_verified(&claims);
         // A private account at Google can have any verified address.
         let is_of_domain = || claims.values("hd").iter().any(|it| provider.has_domain(it));
         if document.issuer == GOOGLE && !provider.settings.domains.is_empty() && !is_of_domain() {
@@ -230,7 +260,11 @@ impl Oidc {
         let id = self.settings.client_id.as_str();
         let methods = &document.token_endpoint_auth_methods_supported;
         // Providers decode the header in different ways, so the form is better wherever it is allowed.
-        let basic = if methods.iter().any(|one| one == "client_secret_post") {
+        let is_posted = match self.settings.client_authentication {
+            Some(method) => method == ClientAuthentication::Post,
+            None => methods.iter().any(|one| one == "client_secret_post"),
+        };
+        let basic = if is_posted {
             form.extend([("client_id", id), ("client_secret", &self.secret)]);
             None
         } else {
@@ -245,32 +279,29 @@ impl Oidc {
         calls.tokens(question).await
     }
 
-    /// Adds the claims of the userinfo endpoint that the token lacks.
-    async fn complete(
+    async fn fetch_userinfo(
         &self,
+        provider: &Provider,
         calls: &Calls<'_>,
-        claims: &mut Claims,
-        [url, token, subject]: [&str; 3],
-    ) -> Result<(), Failure> {
+        url: &str,
+        token: &str,
+    ) -> Result<Map<String, Value>, Failure> {
         let bearer = Zeroizing::new(format!("Bearer {token}"));
         let question = Question {
             authorization: Some(&bearer),
+            accept: Some("application/json, application/jwt"),
             ..self.question(url)
         };
-        let more: Map<String, Value> = calls.json("userinfo", question).await?;
-        if more.get("sub").and_then(Value::as_str) != Some(subject) {
-            return Err(invalid("userinfo is about somebody else"));
+        let text = calls.text("userinfo", question).await?;
+        if text.trim().starts_with("ey") {
+            let signed = self
+                .verified(provider, calls, |expected| expected.userinfo(text.trim()))
+                .await?;
+            return Ok(signed.all().clone());
         }
-        let mut more = attributes(&more);
-        // What it has verified is its own address, which may not be that of the token.
-        let mail = more.iter().find(|(name, _)| name == "email");
-        let own = claims.values("email");
-        if !own.is_empty() && mail.is_none_or(|(_, values)| values != own) {
-            more.retain(|(name, _)| !VERIFIED.contains(&name.as_str()));
-        }
-        more.retain(|(name, _)| claims.values(name).is_empty());
-        claims.attributes.extend(more);
-        Ok(())
+        // The parser's message could repeat a claim.
+        serde_json::from_str(&text)
+            .map_err(|_| invalid("userinfo: the answer is not the JSON that is expected"))
     }
 
     /// Runs a check of a token, and once more with newer keys if it names an unknown one.
@@ -345,9 +376,36 @@ impl Oidc {
     }
 }
 
+/// Adds the claims of userinfo that the ID token lacks.
+fn add_userinfo(
+    claims: &mut Claims,
+    more: &Map<String, Value>,
+    subject: &str,
+) -> Result<(), Failure> {
+    if more.get("sub").and_then(Value::as_str) != Some(subject) {
+        return Err(invalid("userinfo is about somebody else"));
+    }
+    let mut more = attributes(more);
+    // What it has verified is its own address, which may not be that of the token.
+    let mail = more.iter().find(|(name, _)| name == "email");
+    let own = claims.values("email");
+    if !own.is_empty() && mail.is_none_or(|(_, values)| values != own) {
+        more.retain(|(name, _)| !VERIFIED.contains(&name.as_str()));
+    }
+    more.retain(|(name, _)| claims.values(name).is_empty());
+    claims.attributes.extend(more);
+    Ok(())
+}
+
+fn is_mail_verified(claims: &Claims) -> bool {
+    let mut flags = VERIFIED.iter().flat_map(|name| claims.values(name));
+    !claims.denies_mail() && flags.any(|flag| flag == "true" || flag == "1")
+}
+
 /// Whether the table names a claim that is not there.
 fn lacks(provider: &Provider, claims: &Claims) -> bool {
     let is_missing = |name: &&str| claims.values(name).is_empty();
     provider.named().iter().any(is_missing)
+        || provider.has_hosted_domains() && is_missing(&"hd")
         || provider.settings.names_by_mail() && VERIFIED.iter().all(is_missing)
 }

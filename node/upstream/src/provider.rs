@@ -12,10 +12,12 @@ use castor_config::source::read_bounded;
 use castor_config::upstream::{Protocol, ReturnBy, Upstream};
 use castor_saml::metadata::IdentityProvider;
 use jiff::{SignedDuration, Timestamp};
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 use crate::calls::Calls;
 use crate::cas::Cas;
+use crate::exchange::VERIFIED;
 use crate::exchange::{
     Cause, Claims, Failure, Hop, Logout, Message, RemoteSession, Request, invalid,
 };
@@ -73,6 +75,16 @@ pub(crate) fn secret(key: &str, path: &Path) -> Result<Zeroizing<String>, String
         "" => Err(wrong(&"the file is empty")),
         secret => Ok(secret.to_owned().into()),
     }
+}
+
+/// Runs the last call of a login that began at `began`. It gives up before [`in_time`] does, so the login can go on without it.
+pub(crate) async fn optional_call<T>(
+    began: Instant,
+    call: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    const MARGIN: Duration = Duration::from_millis(500);
+    let done = tokio::time::timeout_at(began + PATIENCE.saturating_sub(MARGIN), call).await;
+    done.unwrap_or_else(|_| Err(unfinished()))
 }
 
 async fn in_time<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
@@ -166,8 +178,25 @@ impl Provider {
         all.map(String::as_str).collect()
     }
 
+    /// Goes on without the claims of a call that failed, unless the user's name or admission depends on them.
+    pub(crate) fn do_without(&self, claims: &mut Claims, failure: Failure) -> Result<(), Failure> {
+        let settings = &self.settings;
+        let lacks = |name: &str| claims.values(name).is_empty();
+        if settings
+            .require
+            .keys()
+            .chain([&settings.user])
+            .any(|name| lacks(name))
+            || settings.names_by_mail() && VERIFIED.into_iter().all(lacks)
+        {
+            return Err(failure);
+        }
+        claims.incomplete = Some(failure.detail);
+        Ok(())
+    }
+
     /// The name by which it ends a session. `parts` say which session it means, or whose.
-    pub(crate) fn alias(&self, parts: &[&str]) -> String {
+    pub fn alias(&self, parts: &[&str]) -> String {
         let mut hasher = blake3::Hasher::new();
         for part in [self.name()].iter().chain(parts) {
             hasher.update(blake3::hash(part.as_bytes()).as_bytes());

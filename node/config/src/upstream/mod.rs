@@ -17,7 +17,9 @@ use super::ldap::{Directories, within};
 use super::types::Link;
 use super::value::{Mismatch, Value};
 
-pub use protocols::{Cas, GitHub, Header, Oidc, Protocol, Saml, is_protected};
+pub use protocols::{
+    Cas, ClientAuthentication, GitHub, Header, Oidc, Protocol, Saml, is_protected,
+};
 
 /// What Apereo CAS calls the handler of a sign-in at another provider.
 pub const HANDLER: &str = "DelegatedClientAuthenticationHandler";

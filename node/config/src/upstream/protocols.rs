@@ -46,6 +46,10 @@ pub enum Protocol<'a> {
 pub struct Oidc {
     /// Its issuer, below which `/.well-known/openid-configuration` is.
     pub issuer: String,
+    /// The address of its discovery document, if it is elsewhere or has parameters.
+    pub discovery_url: Option<String>,
+    /// How Castor sends its secret. By default in the form if the provider lists that, and else in the header.
+    pub client_authentication: Option<ClientAuthentication>,
     /// What it calls Castor.
     pub client_id: String,
     /// The file with Castor's secret there.
@@ -61,12 +65,25 @@ pub struct Oidc {
     pub tenants: Vec<String>,
 }
 
+/// How a client sends its secret to the token endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub enum ClientAuthentication {
+    /// In the `Authorization` header.
+    #[serde(rename = "client_secret_basic")]
+    Basic,
+    /// In the form.
+    #[serde(rename = "client_secret_post")]
+    Post,
+}
+
 /// GitHub, or a server of GitHub Enterprise.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GitHub {
-    /// The address of a server of one's own.
+    /// The address of GitHub Enterprise Server, or `https://NAME.ghe.com`.
     pub url: Option<String>,
+    /// The address of its API, if it is not the usual one for `url`.
+    pub api_url: Option<String>,
     /// What it calls Castor.
     pub client_id: String,
     /// The file with Castor's secret there.
@@ -172,6 +189,10 @@ impl Protocol<'_> {
             Self::GitHub(github) => {
                 let mut url = github.url.iter();
                 url.try_for_each(|url| address("github.url", url))?;
+                github
+                    .api_url
+                    .iter()
+                    .try_for_each(|url| address("github.api_url", url))?;
                 ensure(!github.client_id.is_empty(), "github.client_id", "is empty")
             }
             Self::Saml(saml) => saml.check(),
@@ -191,7 +212,14 @@ impl Oidc {
     fn check(&self) -> Result<(), Mistake> {
         address("oidc.issuer", &self.issuer)?;
         let is_issuer = !self.issuer.contains('?') && !self.issuer.contains("/.well-known");
-        ensure(is_issuer, "oidc.issuer", "must end before /.well-known")?;
+        ensure(
+            is_issuer,
+            "oidc.issuer",
+            "must end before /.well-known; see oidc.discovery_url",
+        )?;
+        self.discovery_url
+            .iter()
+            .try_for_each(|url| address("oidc.discovery_url", url))?;
         ensure(!self.client_id.is_empty(), "oidc.client_id", "is empty")?;
         let has_openid = self.scope.split(' ').any(|one| one == "openid");
         let says = "must contain openid, with blanks between its words";

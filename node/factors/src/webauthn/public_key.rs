@@ -54,13 +54,22 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<ParsedPublicKey, Malformed
         }
         // Modulus and exponent.
         (3, -257, Some(Item::Bytes(n)), Some(Item::Bytes(e)), None)
-            if RSA_BITS.contains(&bits(n)) =>
+            if RSA_BITS.contains(&bits(unsigned(n))) =>
         {
-            RsaPublicKeyComponents { n, e }.to_parsed_public_key(&RSA_PKCS1_2048_8192_SHA256)
+            RsaPublicKeyComponents {
+                n: unsigned(n),
+                e: unsigned(e),
+            }
+            .to_parsed_public_key(&RSA_PKCS1_2048_8192_SHA256)
         }
         _ => return Err(Malformed),
     };
     key.map_err(|_| Malformed)
+}
+
+/// Some authenticators write a signed number, which has a zero in front.
+fn unsigned(number: &[u8]) -> &[u8] {
+    number.strip_prefix(&[0]).unwrap_or(number)
 }
 
 fn bits(number: &[u8]) -> usize {
@@ -114,6 +123,7 @@ mod tests {
             )
         };
         assert!(is_key(&key("80", 256)) && is_key(&key("80", 1024)));
-        assert!(!is_key(&key("7f", 256)) && !is_key(&key("01", 1025)) && !is_key(&key("00", 300)));
+        assert!(!is_key(&key("7f", 256)) && !is_key(&key("01", 1025)));
+        assert!(is_key(&key("00", 257)) && !is_key(&key("00", 256)));
     }
 }

@@ -11,10 +11,11 @@ use minijinja::{Value, context};
 use zeroize::Zeroizing;
 
 use super::{SignedInRequest, passkeys};
-use castor_ops::audit::Action;
+use castor_factors::webauthn::WebauthnError;
+use castor_ops::audit::{Action, Reason, Why};
 use castor_services::authentication::Authentication;
 use castor_services::factors::Factor;
-use castor_sso::factors::kinds::{self, Answer, Asking, Seed};
+use castor_sso::factors::kinds::{self, Answer, Asking, NotProved, Seed};
 use castor_sso::factors::record::NotAdded;
 use castor_sso::factors::{Factors, Record, Shown};
 use castor_sso::mail::What;
@@ -59,7 +60,7 @@ impl SignedInRequest {
         factor: Factor,
         record: &Record,
         seed: &Seed,
-        wrong: Option<Shown>,
+        wrong: Option<&NotProved>,
     ) -> Response {
         let (kind, thing) = (kinds::of(factor), factor.names().thing);
         let config = self.site.sso.config.load();
@@ -76,8 +77,12 @@ impl SignedInRequest {
         };
         let (why, minutes) = match wrong {
             None => (None, 0),
-            Some(Shown::ClockOff(minutes)) => (Some("clock"), minutes.unsigned_abs()),
-            Some(Shown::NotNow) => (Some("not_now"), 0),
+            Some(NotProved::Answer(Shown::ClockOff(minutes))) => {
+                (Some("clock"), minutes.unsigned_abs())
+            }
+            Some(NotProved::Answer(Shown::NotNow)) => (Some("not_now"), 0),
+            Some(NotProved::Key(WebauthnError::NotVerified)) => (Some("not_verified"), 0),
+            Some(NotProved::Key(WebauthnError::UnknownAlgorithm)) => (Some("algorithm"), 0),
             Some(_) => (Some("wrong"), 0),
         };
         let status = match wrong {
@@ -165,7 +170,10 @@ pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Respons
     };
     let add = match kinds::of(factor).prove(factors, &page, answer).await {
         Ok(add) => add,
-        Err(shown) => return request.offer(factor, &record, &seed, Some(shown)),
+        Err(refusal) => {
+            request.audit_key_refusal(&refusal);
+            return request.offer(factor, &record, &seed, Some(&refusal));
+        }
     };
     let identity = request.site.sso.authn.identify(request.person()).await;
     let add = |record: &mut Record| {
@@ -193,6 +201,18 @@ pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Respons
 }
 
 impl SignedInRequest {
+    fn audit_key_refusal(&self, refusal: &NotProved) {
+        if let NotProved::Key(error) = refusal {
+            let why = Why::new(Reason::KeyNotRegistered, None).saying(&error.to_string());
+            self.context().audit_refusal(
+                Action::SecondFactorFailed,
+                Some(self.person()),
+                format!("a new key: {error}"),
+                why,
+            );
+        }
+    }
+
     /// Records a new thing, and tells its owner.
     fn added(
         &self,

@@ -283,6 +283,12 @@ impl Admin {
             kept.extend(releases.filter(|one| one.why.reason == Reason::AttributesHeldBack));
             kept.sort_by_key(|one| std::cmp::Reverse(one.when));
         }
+        // A refusal of the same request says more than its page.
+        if let Some(wanted) = &query.reference
+            && !kept.iter().any(|one| is_reference(wanted.trim(), one))
+        {
+            return self.audit.error_pages();
+        }
         kept
     }
 

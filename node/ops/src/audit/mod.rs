@@ -295,6 +295,8 @@ struct Inner {
     refusals: Recent<RecentRefusal>,
     /// Apart from the refusals, which many sign-ins would replace.
     releases: Recent<RecentRefusal>,
+    /// Also apart, because anybody can cause them.
+    error_pages: Recent<RecentRefusal>,
 }
 
 /// The way to the record; cheap to clone.
@@ -396,6 +398,7 @@ pub fn start_with(
         recent: Recent::events(),
         refusals: Recent::refusals(),
         releases: Recent::releases(),
+        error_pages: Recent::error_pages(),
     }));
     audit.change(config)?;
     Ok(audit)
@@ -465,6 +468,18 @@ impl Audit {
     /// Records that a request was refused; never waits.
     pub fn record_refusal(&self, event: &Event, why: Why) {
         self.send(event, Some(why));
+    }
+
+    /// Remembers an error page, so that the help desk finds its reference. The audit log does not get it.
+    pub fn keep_error_page(&self, event: &Event, why: Why) {
+        self.0
+            .error_pages
+            .keep(RecentRefusal::new(event, why, self.0.clock.timestamp()));
+    }
+
+    /// The newest error pages of this node, newest first.
+    pub fn error_pages(&self) -> Vec<Arc<RecentRefusal>> {
+        self.0.error_pages.newest_first()
     }
 
     fn send(&self, event: &Event, why: Option<Why>) {

@@ -1,7 +1,7 @@
 //! Keeps the newest events in memory, whatever the output is, for operators who ask a node what has just
 //! happened.
 //!
-//! Only the audit thread writes here, after it has written the event to the output, so recording costs
+//! The audit thread adds an event after it has written it to the output, so recording costs
 //! nothing more. The list has only this node's events and is lost when the process ends.
 
 use std::collections::VecDeque;
@@ -52,6 +52,10 @@ impl Recent<RecentEvent> {
 
 impl Recent<RecentRefusal> {
     pub(super) fn refusals() -> Self {
+        Self::of(REFUSALS_MAX)
+    }
+
+    pub(super) fn error_pages() -> Self {
         Self::of(REFUSALS_MAX)
     }
 

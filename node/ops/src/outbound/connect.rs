@@ -40,7 +40,7 @@ pub(super) async fn connect(
     let opened = tokio::time::timeout(limit, async {
         let mut stream = open(target, &addresses, limit).await?;
         if by_proxy && target.tls {
-            tunnel(&mut stream, target).await?;
+            tunnel(&mut stream, target, trust).await?;
         }
         secure(target, stream, trust).await
     });
@@ -107,11 +107,18 @@ async fn open(
 }
 
 /// Asks the proxy for a tunnel.
-async fn tunnel(stream: &mut TcpStream, target: &Target) -> Result<(), CallError> {
+async fn tunnel(stream: &mut TcpStream, target: &Target, trust: &Trust) -> Result<(), CallError> {
     let refused = |says: &str| CallError::Proxy(target.host.clone(), says.to_owned());
     let failed = |says: String| CallError::ProxyFailed(target.host.clone(), says);
     let place = target.authority();
-    let ask = format!("CONNECT {place} HTTP/1.1\r\nHost: {place}\r\n\r\n");
+    let credentials = trust
+        .proxy_authorization
+        .as_ref()
+        .and_then(|value| value.to_str().ok());
+    let credentials = credentials
+        .map(|value| format!("Proxy-Authorization: {value}\r\n"))
+        .unwrap_or_default();
+    let ask = format!("CONNECT {place} HTTP/1.1\r\nHost: {place}\r\n{credentials}\r\n");
     let sent = stream.write_all(ask.as_bytes()).await;
     sent.map_err(|error| failed(error.kind().to_string()))?;
     let mut answer = Vec::new();
@@ -129,6 +136,7 @@ async fn tunnel(stream: &mut TcpStream, target: &Target) -> Result<(), CallError
     let status = text.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..5));
     match status.and_then(|status| status.parse::<u16>().ok()) {
         Some(200..=299) => Ok(()),
+        Some(407) => Err(refused("status 407; check outbound.proxy_credentials_file")),
         Some(status @ 500..) => Err(failed(format!("status {status}"))),
         Some(status) => Err(refused(&format!("status {status}"))),
         None => Err(refused("its answer is not HTTP")),

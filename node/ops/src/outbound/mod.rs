@@ -160,6 +160,8 @@ struct Shared {
     trust: ArcSwap<Trust>,
     resolver: Resolver,
     slots: Slots,
+    /// For calls that a login waits for, so that a burst of logouts does not delay them.
+    login_slots: Slots,
     metrics: OutboundMetrics,
 }
 
@@ -169,6 +171,7 @@ impl Outbound {
         Self {
             shared: Arc::new(Shared {
                 slots: Slots::new(),
+                login_slots: Slots::new(),
                 config,
                 trust: ArcSwap::from_pointee(trust),
                 resolver: Resolver::new(),
@@ -234,6 +237,9 @@ impl Outbound {
     }
 }
 
+/// Calls to IdPs and Duo that may run at once, at least. A whole class returns from one provider within a second.
+const LOGINS_MIN: usize = 512;
+
 /// The label for an answered call.
 fn class(status: StatusCode) -> &'static str {
     match status.as_u16() {
@@ -249,7 +255,7 @@ impl Shared {
     async fn bounded(
         &self,
         call: OutboundRequest,
-        headers: HeaderMap,
+        mut headers: HeaderMap,
         patience: Option<Patience>,
     ) -> Result<Answer, CallError> {
         let config = self.config.load().outbound.clone();
@@ -259,7 +265,17 @@ impl Shared {
         let limit = patience.map_or(config.timeout.0, |patience| patience.pause);
         let began = clock::timer_now();
         let (most, per_host) = (config.max_concurrent, config.max_per_host);
-        let turn = self.slots.acquire(&call.target.host, most, per_host);
+        let (slots, most, per_host) = match call.purpose {
+            Purpose::Upstream | Purpose::Duo => (
+                &self.login_slots,
+                most.max(LOGINS_MIN),
+                per_host.max(LOGINS_MIN / 2),
+            ),
+            Purpose::Logout | Purpose::ProxyCallback | Purpose::Metadata => {
+                (&self.slots, most, per_host)
+            }
+        };
+        let turn = slots.acquire(&call.target.host, most, per_host);
         let turn = tokio::time::timeout(limit, turn).await;
         let _turn = turn.unwrap_or(Err(CallError::Busy))?;
         let left = || {
@@ -271,6 +287,12 @@ impl Shared {
             let trust = self.trust.load_full();
             let connected =
                 connect::connect(&call.target, call.reach, &config, &self.resolver, &trust).await?;
+            if connected.by_proxy
+                && !call.target.tls
+                && let Some(value) = &trust.proxy_authorization
+            {
+                headers.insert(header::PROXY_AUTHORIZATION, value.clone());
+            }
             ask(&call, headers, connected).await
         };
         let asked = tokio::time::timeout(left(), asked).await.map_err(late)??;

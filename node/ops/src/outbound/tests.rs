@@ -522,3 +522,59 @@ async fn a_proxy_that_refuses_is_told() {
         CallError::Proxy("app.example".into(), "status 403".into())
     );
 }
+
+#[tokio::test]
+async fn the_proxy_gets_its_password_and_the_application_does_not() {
+    let authority = Authority::new();
+    let (app, mut reads_of) = tls_peer(authority.acceptor("app.example")).await;
+    let (proxy, mut heads) = proxy(app).await;
+    let (file, credentials) = (ca_file(&authority), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&credentials, "castor:secret\r\n").unwrap();
+    let (outbound, _) = outbound_with(None, |config| {
+        config.outbound.proxy =
+            Option::from_toml(&format!("http://{proxy}").into(), Path::new("")).unwrap();
+    });
+    let mut settings = Config::defaults().unwrap().outbound;
+    (settings.ca_file, settings.proxy_credentials_file) =
+        (Some(file.path().into()), Some(credentials.path().into()));
+    outbound.set_trust(Trust::from_settings(&settings).unwrap());
+    for url in ["https://app.example:8443/", "http://plain.example/"] {
+        outbound.call(call(url)).await.unwrap();
+        assert!(
+            heads
+                .recv()
+                .await
+                .unwrap()
+                .contains(": Basic Y2FzdG9yOnNlY3JldA==\r\n"),
+            "{url}"
+        );
+    }
+    assert!(!reads_of.recv().await.unwrap().concat().contains("Basic"));
+}
+
+#[tokio::test]
+async fn sixty_calls_to_one_idp_run_at_once() {
+    const USERS: usize = 60;
+    let all_there = Arc::new(tokio::sync::Barrier::new(USERS));
+    let idp = listen(move |mut stream| {
+        let all_there = Arc::clone(&all_there);
+        async move {
+            read_head(&mut stream).await;
+            all_there.wait().await;
+            let _ = stream.write_all(OK.as_bytes()).await;
+        }
+    })
+    .await;
+    let (outbound, mut calls) = (outbound(), tokio::task::JoinSet::new());
+    for _ in 0..USERS {
+        let (outbound, request) = (
+            outbound.clone(),
+            OutboundRequest {
+                purpose: Purpose::Upstream,
+                ..call(&format!("http://{idp}/"))
+            },
+        );
+        calls.spawn(async move { outbound.call(request).await });
+    }
+    assert!(calls.join_all().await.iter().all(Result::is_ok));
+}

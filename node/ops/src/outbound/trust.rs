@@ -1,18 +1,27 @@
-//! The certificate authorities that are trusted for applications: those of the system and `outbound.ca_file`.
+//! The certificate authorities that are trusted for applications: those of the system and `outbound.ca_file`. Also the
+//! credentials for the proxy.
 
 use std::path::Path;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use castor_config::Outbound;
+use castor_config::source::read_bounded;
+use http::HeaderValue;
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
+use zeroize::Zeroizing;
 
 /// The trusted authorities; cheap to clone.
 #[derive(Clone)]
 pub struct Trust {
     pub(super) config: Arc<ClientConfig>,
     authorities: usize,
+    /// The value of `Proxy-Authorization`.
+    pub(super) proxy_authorization: Option<HeaderValue>,
 }
 
 impl std::fmt::Debug for Trust {
@@ -21,12 +30,40 @@ impl std::fmt::Debug for Trust {
     }
 }
 
-/// What is wrong with `outbound.ca_file`, in one line with the remedy.
+/// What is wrong with a file of `[outbound]`, in one line with the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("outbound.ca_file: {0}")]
-pub struct TrustError(String);
+#[error("outbound.{key}: {says}")]
+pub struct TrustError {
+    key: &'static str,
+    says: String,
+}
+
+impl TrustError {
+    fn of_ca_file(says: String) -> Self {
+        Self {
+            key: "ca_file",
+            says,
+        }
+    }
+}
 
 impl Trust {
+    /// Reads all files that the settings name.
+    ///
+    /// # Errors
+    /// One of them cannot be used.
+    pub fn from_settings(settings: &Outbound) -> Result<Self, TrustError> {
+        let proxy_authorization = settings
+            .proxy_credentials_file
+            .as_deref()
+            .map(read_proxy_credentials)
+            .transpose()?;
+        Ok(Self {
+            proxy_authorization,
+            ..Self::load(settings.ca_file.as_deref())?
+        })
+    }
+
     /// Reads the authorities of the system and those in `ca_file`.
     ///
     /// # Errors
@@ -43,15 +80,32 @@ impl Trust {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(|error| TrustError(error.to_string()))?
+            .map_err(|error| TrustError::of_ca_file(error.to_string()))?
             .with_root_certificates(roots)
             .with_no_client_auth();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
             config: Arc::new(config),
             authorities,
+            proxy_authorization: None,
         })
     }
+}
+
+fn read_proxy_credentials(path: &Path) -> Result<HeaderValue, TrustError> {
+    let wrong = |says: &dyn std::fmt::Display| TrustError {
+        key: "proxy_credentials_file",
+        says: format!("{}: {says}; write USER:PASSWORD into it", path.display()),
+    };
+    let text = Zeroizing::new(read_bounded(path).map_err(|error| wrong(&error))?);
+    let line = text.trim_start_matches('\u{feff}').trim();
+    if !line.contains(':') || line.contains(char::is_control) {
+        return Err(wrong(&"it is not one line with a colon"));
+    }
+    let mut value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(line)))
+        .map_err(|error| wrong(&error))?;
+    value.set_sensitive(true);
+    Ok(value)
 }
 
 /// The authorities of the system and those in `ca_file`.
@@ -74,7 +128,7 @@ pub fn authorities(ca_file: Option<&Path>) -> Result<RootCertStore, TrustError> 
 fn add_file(roots: &mut RootCertStore, path: &Path) -> Result<(), TrustError> {
     let wrong = |says: String| {
         let path = path.display();
-        TrustError(format!(
+        TrustError::of_ca_file(format!(
             "{path}: {says}; give a PEM file with certificates of authorities"
         ))
     };

@@ -52,7 +52,7 @@ pub enum Error {
     Repeated(&'static str),
     #[error("the parameter {0} is not encoded as the binding prescribes")]
     Encoding(&'static str),
-    #[error("the message is longer than {MESSAGE_MAX} bytes")]
+    #[error("the message is longer than {MESSAGE_MAX} bytes, or 700 KiB for a posted response")]
     TooLong,
     #[error("RelayState is longer than {RELAY_STATE_MAX} bytes")]
     RelayState,

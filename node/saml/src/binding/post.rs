@@ -17,12 +17,16 @@ use crate::signature::{self, Detached};
 /// Some products also compress what they post, although the binding does not say so.
 pub fn decode(kind: Kind, value: &str, relay_state: Option<&str>) -> Result<Vec<u8>, Error> {
     check_relay_state(relay_state)?;
+    let most = match kind {
+        Kind::Response => crate::xml::Limits::RESPONSE.bytes,
+        Kind::Request => MESSAGE_MAX,
+    };
     // Base64 needs four characters for three bytes. The rest is for line ends.
-    if value.len() > MESSAGE_MAX * 3 / 2 {
+    if value.len() > most * 3 / 2 {
         return Err(Error::TooLong);
     }
     let message = decode_base64(value, kind.parameter())?;
-    if message.len() > MESSAGE_MAX {
+    if message.len() > most {
         return Err(Error::TooLong);
     }
     if !message.trim_ascii_start().starts_with(b"<") {

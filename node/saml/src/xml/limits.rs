@@ -25,6 +25,13 @@ impl Limits {
         namespaces: 64,
     };
 
+    /// For the response of an IdP, which may list thousands of groups.
+    pub const RESPONSE: Self = Self {
+        bytes: 700 * 1024,
+        nodes: 30_000,
+        ..Self::MESSAGE
+    };
+
     /// For metadata, also of a whole federation. Callers should set `bytes` lower where they know the source.
     pub const METADATA: Self = Self {
         bytes: 32 * 1024 * 1024,

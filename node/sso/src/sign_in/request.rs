@@ -21,7 +21,7 @@ use super::{Sso, hand_back};
 use castor_cluster::tickets::Retry;
 use castor_config::clock;
 use castor_config::types::SignInProtocol;
-use castor_ops::audit::{self, Action, Event, Why};
+use castor_ops::audit::{self, Action, Event, Reason, Why};
 use castor_ops::server::Peer;
 use castor_services::access::Asking;
 use castor_web::client_ip::{self, Client, Connection};
@@ -384,7 +384,7 @@ impl RequestContext<'_> {
     pub fn error_as(&self, status: StatusCode, kind: ErrorKind) -> Response {
         let page = Page::Error {
             kind,
-            reference: Some(self.refer()),
+            reference: (kind != ErrorKind::Missing).then(|| self.keep_error_page(status, kind)),
         };
         let mut response = self.page(status, &page, &Needs::default());
         if matches!(
@@ -515,6 +515,29 @@ impl RequestContext<'_> {
             client: self.client.client.address,
             request: Some(self.client.request_id.clone()),
         }
+    }
+
+    /// Lets `castor audit why` know an error page. Returns its reference.
+    fn keep_error_page(&self, status: StatusCode, kind: ErrorKind) -> String {
+        let (reason, cause) = match kind {
+            ErrorKind::Service => (Reason::NotRegistered, "unknown service"),
+            ErrorKind::Access | ErrorKind::Attributes => (Reason::AccessRefused, "access denied"),
+            ErrorKind::Busy => (Reason::NotNow, "busy, or a source does not answer"),
+            ErrorKind::Unready => (Reason::NotNow, "the node is not ready"),
+            ErrorKind::Full => (Reason::Full, "full"),
+            ErrorKind::Sessions => (Reason::TooManySessions, "too many sessions"),
+            ErrorKind::Request | ErrorKind::Missing => (
+                Reason::ErrorPage,
+                "the request is malformed, too large or too old",
+            ),
+            ErrorKind::Failed => (Reason::ErrorPage, "an internal error"),
+        };
+        let why = Why::new(reason, None).saying(&format!("status {}: {cause}", status.as_u16()));
+        self.sso.audit.keep_error_page(
+            &self.event(Action::AuthenticationFailed, None, String::new()),
+            why,
+        );
+        self.refer()
     }
 
     /// The reference of this request for people, which its further log lines have from now on.

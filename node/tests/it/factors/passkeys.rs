@@ -498,3 +498,37 @@ async fn a_passkey_is_offered_once_after_a_sign_in_and_never_on_shared_computers
         page.body
     );
 }
+
+#[tokio::test]
+async fn a_passkey_without_user_verification_is_refused_with_that_reason() {
+    let (cluster, _) = cluster().await;
+    let node = &cluster.nodes[0];
+    let (mut jane, page) = signed_in(node, CASUSER, None).await;
+    let asked = send(&mut jane, node, (&page, "/key"), &[("passkey", "true")]).await;
+    let mut key = new_key(1);
+    key.flags = USER_PRESENT;
+    let told = confirm(&mut jane, node, &asked, &key.create(&options(&asked))).await;
+    assert!(told.body.contains("did not ask for a PIN"), "{}", told.body);
+    assert!(cluster.audit_text(0).contains("key_not_registered"));
+}
+
+#[tokio::test]
+async fn keys_with_long_ids_fit_or_the_page_says_that_one_must_go() {
+    let (cluster, _) = cluster().await;
+    let node = &cluster.nodes[0];
+    let (mut jane, page) = signed_in(node, CASUSER, None).await;
+    for number in 1..=20 {
+        let asked = send(&mut jane, node, (&page, "/key"), &[]).await;
+        let mut key = new_key(number);
+        key.id = vec![number; 1_023];
+        let told = confirm(&mut jane, node, &asked, &key.create(&options(&asked))).await;
+        if record(node, CASUSER.0).keys.len() < usize::from(number) {
+            assert!(
+                number > 5 && told.body.contains("Remove one first"),
+                "{number}: {}",
+                told.body
+            );
+            break;
+        }
+    }
+}

@@ -187,3 +187,31 @@ async fn a_refused_sign_in_is_found_by_the_name_as_typed() {
     assert_eq!(refusal.application.as_deref(), Some(PORTAL));
     assert!(refusal.says.contains("password"), "{refusal:?}");
 }
+
+#[tokio::test]
+async fn the_reference_of_a_mere_error_page_is_known_and_fills_no_list() {
+    let cluster = Cluster::one().await;
+    let router = &cluster.nodes[0].router;
+    let long = "x".repeat(100_000);
+    let page = Browser::new()
+        .post(router, "/cas/login", &[("username", &long)])
+        .await;
+    let found = why(
+        &cluster,
+        0,
+        &format!("reference={}", reference_on(&page.body)),
+    )
+    .await;
+    assert_eq!(
+        found.iter().map(|one| &*one.reason).collect::<Vec<_>>(),
+        ["error_page"]
+    );
+    assert!(why(&cluster, 0, "").await.is_empty());
+    assert!(
+        !Browser::new()
+            .get(router, "/cas/nowhere")
+            .await
+            .body
+            .contains("<code dir")
+    );
+}

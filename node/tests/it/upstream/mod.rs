@@ -4,6 +4,7 @@ mod factors;
 mod names;
 mod oidc;
 mod others;
+mod quirks;
 pub(crate) mod saml;
 mod sign_out;
 pub(crate) mod stage;

@@ -153,22 +153,26 @@ async fn somebody_whose_attempt_is_gone_still_reaches_the_application() {
 }
 
 #[tokio::test]
-async fn a_double_click_leads_on() {
-    let stage = Stage::with(&[oidc("a", STRANGERS)]).await;
-    let mut browser = Browser::new();
-    let away = stage.leave(&mut browser, "a", LOGIN).await;
-    let (url, cookies) = (
-        stage.confirm("a", &away, &json!({})),
-        browser.cookies.clone(),
+async fn a_double_click_leads_to_one_session() {
+    let stage = Stage::start(2, &[oidc("a", STRANGERS)], Options::default()).await;
+    let (mut first, mut second) = (Browser::new(), Browser::new());
+    let away = stage.leave(&mut first, "a", LOGIN).await;
+    let url = stage.confirm("a", &away, &json!({}));
+    second.cookies = first.cookies.clone();
+    tokio::join!(
+        first.get(stage.node(0), &url),
+        second.get(stage.node(1), &url)
     );
-    browser.get(stage.node(0), &url).await;
-    browser.cookies = cookies;
-    stage.will_answer("/a/token", 400, json!({ "error": "invalid_grant" }));
-    let again = browser.get(stage.node(0), &url).await;
-    let back = browser
-        .get(stage.node(0), &stage.confirm("a", &again, &json!({})))
-        .await;
-    assert!(back.header("location").starts_with(APP), "{back:?}");
+    assert!(stage.is_signed_in(&mut first, 0).await && stage.is_signed_in(&mut second, 0).await);
+    assert_eq!(stage.asked("/a/token").len(), 1);
+    assert_eq!(
+        stage.cluster.nodes[0]
+            .handle
+            .store()
+            .sessions_of("a:4711")
+            .len(),
+        1
+    );
 }
 
 #[tokio::test]

@@ -47,6 +47,16 @@ async fn github_says_by_its_api_who_it_is() {
         );
         assert_eq!(learnt.contains("first@"), is_verified);
     }
+    stage.will_answer("/api/v3/user/emails", 404, "");
+    let mut browser = Browser::new();
+    let state = parameter(&stage.leave(&mut browser, "github", LOGIN).await, "state").unwrap();
+    let back = browser
+        .get(
+            stage.node(0),
+            &format!("/cas/login?client_name=GitHub&code=c&state={state}"),
+        )
+        .await;
+    assert_eq!(stage.user(&back).await, "github:583231");
     let renewed = Browser::new()
         .get(stage.node(0), &format!("{LOGIN}&renew=true"))
         .await;

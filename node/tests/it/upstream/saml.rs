@@ -110,6 +110,15 @@ fn subject() -> NameId {
 
 /// The response of a university to the request in `away`, with a signed and encrypted assertion.
 pub(crate) fn response(domain: &str, away: Option<&Answer>, eppn: &str) -> String {
+    response_with_groups(domain, away, eppn, &[])
+}
+
+fn response_with_groups(
+    domain: &str,
+    away: Option<&Answer>,
+    eppn: &str,
+    groups: &[&str],
+) -> String {
     let request = away.map(|away| AuthnRequest::read(&sent(away)).unwrap().header.id);
     let attribute = |name: &str, values: &[&str]| Attribute {
         name: name.to_owned(),
@@ -139,6 +148,7 @@ pub(crate) fn response(domain: &str, away: Option<&Answer>, eppn: &str) -> Strin
             attributes: vec![
                 attribute(EPPN, &[eppn]),
                 attribute(AFFILIATION, &["staff@a.edu", "staff@b.edu"]),
+                attribute("memberOf", groups),
             ],
         }),
     };
@@ -169,6 +179,24 @@ pub(crate) async fn post(
     browser
         .post(stage.node(node), &action.replace("&amp;", "&"), &fields)
         .await
+}
+
+#[tokio::test]
+async fn a_response_with_a_thousand_groups_is_accepted() {
+    let stage = Stage::with(&table(ONE)).await;
+    let mut browser = Browser::new();
+    let away = stage.leave(&mut browser, "saml", LOGIN).await;
+    let groups: Vec<String> = (0..1_000)
+        .map(|n| format!("CN={n:0>150},OU=Groups,DC=a,DC=edu"))
+        .collect();
+    let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
+    let response = response_with_groups("a.edu", Some(&away), "ada@a.edu", &groups);
+    assert_eq!(
+        stage
+            .user(&post(&stage, 0, &mut browser, &response).await)
+            .await,
+        "ada@a.edu"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -50,7 +50,7 @@ fn response(message: &Message<'_>) -> Result<Element, Failure> {
         .filter(|_| message.is_posted);
     let text = text.ok_or_else(|| invalid("no SAMLResponse was posted"))?;
     let bytes = binding::post::decode(Kind::Response, text, None).map_err(invalid)?;
-    xml::read(&bytes, &Limits::MESSAGE).map_err(invalid)
+    xml::read(&bytes, &Limits::RESPONSE).map_err(invalid)
 }
 
 /// The endpoint that a browser reaches best.
@@ -147,7 +147,7 @@ impl Saml {
             consumer_url: Some(provider.return_url(calls.base)),
             consumer_index: None,
             protocol_binding: Some(POST.to_owned()),
-            force_authn: request.force,
+            force_authn: request.force || request.other_account,
             is_passive: false,
             name_id_format: self.settings.name_id_format.clone(),
             allow_create: self.settings.name_id_format.is_some(),
@@ -226,6 +226,7 @@ impl Saml {
         let is_past = |time: &Timestamp| calls.now.duration_since(*time) > provider.skew();
         let (session, aliases) = logout::session(provider, &remote, &signed_in);
         Ok(Claims {
+            incomplete: None,
             attributes: attributes::that_count(provider, &remote, &signed_in),
             context: Some(signed_in.authn_context).filter(|class| !class.is_empty()),
             proved_at: Some(signed_in.authn_instant).filter(|time| request.force || is_past(time)),
@@ -288,6 +289,7 @@ fn refusal(status: &Status, request: &Request) -> Failure {
     let words = status.message.as_deref().unwrap_or(&code);
     let cause = match status.detail {
         Some(Detail::NoAuthnContext) => Cause::Context,
+        _ if crate::exchange::is_cancel(words) => Cause::Cancelled,
         // Not every provider says why it cannot do what was asked for.
         None | Some(Detail::RequestUnsupported) if !request.contexts.is_empty() => Cause::Context,
         _ => Cause::Refused,

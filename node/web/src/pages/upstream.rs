@@ -47,6 +47,8 @@ pub struct UpstreamPage {
     pub help: Option<String>,
     /// The address that begins the same sign-in again.
     pub again_url: Option<String>,
+    /// The address that asks the provider for another account.
+    pub other_account_url: Option<String>,
     /// The address of the page with all ways.
     pub choice_url: Option<String>,
     /// The id by which the help desk finds the reason.
@@ -106,6 +108,7 @@ impl UpstreamPage {
             help,
             help_email => help.and_then(|link| link.strip_prefix("mailto:")?.split('?').next()),
             again_url => self.again_url.as_deref(),
+            other_account_url => self.other_account_url.as_deref(),
             choice_url => self.choice_url.as_deref(),
             reference => self.reference.as_deref(),
         }
@@ -147,6 +150,7 @@ pub(super) fn samples() -> [Page; 4] {
         user: Some("ada@example.edu".into()),
         help: Some("mailto:help@example.edu".into()),
         again_url: Some(SAMPLE_URL.into()),
+        other_account_url: Some(SAMPLE_URL.into()),
         choice_url: Some("login?choose=true".into()),
         reference: Some("1234abcd".into()),
     };

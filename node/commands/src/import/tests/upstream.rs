@@ -426,3 +426,22 @@ fn the_accounts_of_the_configuration_make_the_operator_choose() {
         assert_eq!(text.contains("\naccount = \"none\""), !is_open, "{text}");
     }
 }
+
+#[test]
+fn client_authentication_and_a_discovery_url_with_parameters_are_kept() {
+    let url = "https://id.example.edu/tenant/v2.0/.well-known/openid-configuration?appid=castor";
+    let (_, provider) = only(&generic(&format!(
+        "client-authentication-method=client_secret_basic discovery-uri={url}"
+    )));
+    let Some(Protocol::Oidc(oidc)) = provider.protocol() else {
+        panic!("{provider:?}")
+    };
+    assert_eq!(
+        oidc.client_authentication,
+        Some(castor_config::upstream::ClientAuthentication::Basic)
+    );
+    assert_eq!(
+        (&*oidc.issuer, oidc.discovery_url.as_deref()),
+        ("https://id.example.edu/tenant/v2.0", Some(url))
+    );
+}

@@ -102,6 +102,7 @@ impl Provider {
     pub(super) fn read_oidc(&mut self) {
         self.read_client("oidc");
         self.read_issuer();
+        self.read_client_authentication();
         self.read_scope();
         self.read_parameters();
         self.read_skew("maxclockskew");
@@ -119,6 +120,20 @@ impl Provider {
         } else {
             let why = format!("Castor needs a secret from the provider: write it into {file}");
             self.questions.push(why);
+        }
+    }
+
+    fn read_client_authentication(&mut self) {
+        const FIELD: &str = "clientauthenticationmethod";
+        let Some(method) = self
+            .group
+            .text(FIELD)
+            .map(|method| method.to_ascii_lowercase())
+        else {
+            return;
+        };
+        if ["client_secret_basic", "client_secret_post"].contains(&method.as_str()) {
+            self.set("oidc.client_authentication", method, &[FIELD]);
         }
     }
 
@@ -145,16 +160,19 @@ impl Provider {
                 let Some(url) = self.address("discoveryuri") else {
                     return;
                 };
-                let issuer = url.strip_suffix(DISCOVERY).unwrap_or(&url);
+                let issuer = url
+                    .split_once(DISCOVERY)
+                    .map_or(&*url, |(issuer, _)| issuer);
+                if !url.ends_with(DISCOVERY) {
+                    self.set("oidc.discovery_url", &*url, &[]);
+                }
                 if let Some(path) = issuer.strip_prefix(ENTRA).filter(|_| issuer != url) {
                     let (tenant, version) = path.split_once('/').unwrap_or((path, ""));
                     return self.read_tenant(tenant, "discoveryuri", version == "v2.0");
                 }
                 self.set("oidc.issuer", issuer, &["discoveryuri"]);
                 if issuer == url {
-                    self.lacks(format!(
-                        "write the provider's issuer into oidc.issuer: Castor reads {DISCOVERY} below it"
-                    ));
+                    self.lacks("write the provider's issuer into oidc.issuer: its discovery document names it");
                 }
             }
         }

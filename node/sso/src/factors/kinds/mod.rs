@@ -23,6 +23,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use castor_factors::totp::Secret;
+use castor_factors::webauthn::WebauthnError;
 use minijinja::Value;
 use zeroize::Zeroizing;
 
@@ -39,6 +40,21 @@ pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Registers a thing that somebody has proved to have, and returns its name. It can run several times.
 pub type Add = Box<dyn Fn(&mut Record) -> Result<String, NotAdded> + Send + Sync>;
+
+/// Why the answer to [`Kind::offer`] registers nothing.
+#[derive(Debug)]
+pub enum NotProved {
+    /// The code is not right, or the key is taken.
+    Answer(Shown),
+    /// The answer of a key does not verify.
+    Key(WebauthnError),
+}
+
+impl From<Shown> for NotProved {
+    fn from(shown: Shown) -> Self {
+        Self::Answer(shown)
+    }
+}
 
 /// A template for `/account` with its name, and its texts in English and German.
 pub type AccountPage = (&'static [(&'static str, &'static str)], [&'static str; 2]);
@@ -95,7 +111,7 @@ pub trait Kind: Debug + Sync {
         factors: &'a Factors,
         page: &Asking<'a>,
         answer: Answer<'a>,
-    ) -> Later<'a, Result<Add, Shown>>;
+    ) -> Later<'a, Result<Add, NotProved>>;
 }
 
 /// An app or key of somebody.

@@ -10,6 +10,7 @@ use super::LoginRequest;
 use super::attempt::{Half, TRIES_MAX, attempt_cookie};
 use super::duo::Waiting;
 use super::let_in::{Authenticated, PageBefore, Wishes};
+use crate::factors::kinds::NotProved;
 use crate::factors::kinds::{self, Answer, Asking};
 use crate::factors::{Factors, Record, Shown};
 use crate::sign_in::gate::{accepts_session, recheck_account};
@@ -228,7 +229,11 @@ impl RequestContext<'_> {
         if let Some((_, recovery)) = &half.setup {
             return match kind.prove(factors, &page, answer).await {
                 Ok(add) => self.register(factors, half, recovery, (factor, add)).await,
-                Err(not_right) => not_right,
+                Err(NotProved::Answer(not_right)) => not_right,
+                Err(NotProved::Key(error)) => {
+                    tracing::info!(%error, "a new security key was refused");
+                    Shown::Wrong
+                }
             };
         }
         let judged = kind.judge(factors, &page, answer).await;

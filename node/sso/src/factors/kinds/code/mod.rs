@@ -5,7 +5,9 @@ use minijinja::{Value, context};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
-use super::{AccountPage, Add, Answer, Asking, Judged, Kind, Later, Seed, Thing, unused};
+use super::{
+    AccountPage, Add, Answer, Asking, Judged, Kind, Later, NotProved, Seed, Thing, unused,
+};
 use crate::factors::record::{NotAdded, Record, tidy};
 use crate::factors::{Factors, Shown};
 use castor_cluster::tickets::{Deciders, UsedOnce};
@@ -213,7 +215,7 @@ impl Kind for Apps {
         factors: &'a Factors,
         page: &Asking<'a>,
         answer: Answer<'a>,
-    ) -> Later<'a, Result<Add, Shown>> {
+    ) -> Later<'a, Result<Add, NotProved>> {
         let secret = Secret::read(&page.seed.secret);
         Box::pin(async move {
             let secret = secret.map_err(|_| Shown::NotNow)?;
@@ -224,7 +226,7 @@ impl Kind for Apps {
                 .await
             {
                 Shown::Right => {}
-                not_right => return Err(not_right),
+                not_right => return Err(not_right.into()),
             }
             let add = move |record: &mut Record| record.add_app(app.clone());
             Ok(Box::new(add) as Add)

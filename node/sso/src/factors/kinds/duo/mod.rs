@@ -7,7 +7,7 @@ pub mod calls;
 
 use minijinja::{Value, context};
 
-use super::{AccountPage, Add, Answer, Asking, Judged, Kind, Later, Seed, Thing};
+use super::{AccountPage, Add, Answer, Asking, Judged, Kind, Later, NotProved, Seed, Thing};
 use crate::factors::{Factors, Record, Shown};
 use castor_config::Config;
 
@@ -75,7 +75,7 @@ impl Kind for Duo {
         _: &'a Factors,
         _: &Asking<'a>,
         _: Answer<'a>,
-    ) -> Later<'a, Result<Add, Shown>> {
-        Box::pin(async { Err(Shown::Wrong) })
+    ) -> Later<'a, Result<Add, NotProved>> {
+        Box::pin(async { Err(Shown::Wrong.into()) })
     }
 }

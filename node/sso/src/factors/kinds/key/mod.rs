@@ -9,7 +9,9 @@ use castor_factors::webauthn::{
 use minijinja::{Value, context};
 use serde::{Deserialize, Serialize};
 
-use super::{AccountPage, Add, Answer, Asking, Judged, Kind, Later, Seed, Thing, unused};
+use super::{
+    AccountPage, Add, Answer, Asking, Judged, Kind, Later, NotProved, Seed, Thing, unused,
+};
 use crate::factors::record::{NotAdded, Record, tidy};
 use crate::factors::{Factors, Shown, place};
 use castor_cluster::documents::{Documents, SECOND_FACTOR};
@@ -197,7 +199,7 @@ impl Kind for Keys {
         factors: &'a Factors,
         page: &Asking<'a>,
         answer: Answer<'a>,
-    ) -> Later<'a, Result<Add, Shown>> {
+    ) -> Later<'a, Result<Add, NotProved>> {
         let (person, handle) = (page.person, page.seed.handle.as_str());
         let purpose = purpose(page.seed);
         let party = relying_party(page.config).zip(challenge(page.seed));
@@ -214,7 +216,7 @@ impl Kind for Keys {
                     },
                 ),
                 since: factors.tickets.date_now(),
-                credential: credential.await.ok_or(Shown::Wrong)?,
+                credential: credential.await?,
                 alone: purpose == Purpose::Passkey,
                 used: None,
             };
@@ -224,6 +226,9 @@ impl Kind for Keys {
         })
     }
 }
+
+/// Most bytes of a record after a new key. A sealed value has 16 KiB, and recovery codes must still fit.
+const RECORD_MAX: usize = 14 << 10;
 
 fn purpose(seed: &Seed) -> Purpose {
     match seed.is_passkey {
@@ -286,6 +291,11 @@ impl Record {
         key.name = unused(&Keys, self, &key.name);
         let name = key.name.clone();
         self.keys.push(key);
+        // The id of a key may have 1,023 bytes.
+        if serde_json::to_vec(self).is_ok_and(|text| text.len() > RECORD_MAX) {
+            self.keys.pop();
+            return Err(NotAdded::Full(self.keys.len()));
+        }
         Ok(name)
     }
 
@@ -311,16 +321,15 @@ impl Factors {
         (party, purpose): (&RelyingParty, Purpose),
         answer: &str,
         challenge: &Challenge,
-    ) -> Option<Credential> {
-        let credential = party.register(answer, purpose, challenge);
-        let credential = credential
-            .inspect_err(|error| tracing::debug!(%error, "a new security key was refused"))
-            .ok()?;
+    ) -> Result<Credential, NotProved> {
+        let credential = party
+            .register(answer, purpose, challenge)
+            .map_err(NotProved::Key)?;
         let (documents, own) = (self.documents.clone(), place(person));
         let id = credential.id.clone();
         let looking = tokio::task::spawn_blocking(move || is_taken(&documents, &own, &id));
         let is_taken = looking.await.unwrap_or(true);
-        (!is_taken).then_some(credential)
+        (!is_taken).then_some(credential).ok_or(Shown::Wrong.into())
     }
 
     /// Notes that a person has shown this key. A copy of it is found by its count, which stays behind.

@@ -17,9 +17,7 @@ use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_config::upstream::HANDLER;
 use castor_ops::audit::Action;
 use castor_proto::ticket::Principal;
-use castor_services::authentication::{
-    AuthenticationMut, FactorProof, Unknown, UnknownCause, UpstreamLogin,
-};
+use castor_services::authentication::{AuthenticationMut, FactorProof, Unknown, UpstreamLogin};
 use castor_services::roles::find_upstream_roles;
 use castor_web::cookies;
 
@@ -96,11 +94,19 @@ impl RequestContext<'_> {
         entity: Option<String>,
     ) -> Response {
         let flow = state.and_then(|state| self.spare_flow(state));
+        let was_ours = flow.is_some();
         let asked = flow
             .and_then(|flow| self.asked(flow, false).ok())
             .unwrap_or_default();
         if !asked.flow.renew && self.live_session().await.is_some() {
             return self.by_cookie(&asked, Consent::NotAsked).await;
+        }
+        if let Some(state) = state.filter(|_| was_ours)
+            && let Some(session) = self.await_first_click(provider, state).await
+        {
+            let mut response = self.redirect(&self.login_page(&asked.flow));
+            set_cookie(&mut response, self.session_cookie(&session, None));
+            return response;
         }
         let mut attempt = Attempt::lost(state);
         attempt.request.entity = entity;
@@ -145,10 +151,7 @@ impl RequestContext<'_> {
                 return self.failed_at(provider, (asked, &attempt), failure, claims.help);
             }
         };
-        let what = match &attempt.request.entity {
-            Some(entity) => format!("{} ({entity}): accepted", provider.name()),
-            None => format!("{}: accepted", provider.name()),
-        };
+        let what = describe_login(provider, &attempt, &claims, &person);
         let age = claims
             .proved_at
             .map(|date| self.date().duration_since(date).as_millis());
@@ -214,14 +217,24 @@ impl RequestContext<'_> {
             proved_at,
             is_fresh: provider.is_fresh(&attempt.request, claims),
             has_account: handler != HANDLER,
-            added: [&*person.added, &person.withheld].concat(),
+            added: person
+                .added
+                .iter()
+                .chain(person.unknown.iter().map(|(name, _)| name))
+                .cloned()
+                .collect(),
             has_factor: person.factor.is_some(),
             logout: self.seal_remote_session(&claims.session),
         };
         let mut marks = AuthenticationMut::of(&mut principal);
-        marks.set_upstream(provider.name(), &login, claims.aliases.clone());
-        for attribute in &person.withheld {
-            marks.add_unknown(Unknown::new(attribute, UnknownCause::Withheld));
+        let aliases = claims
+            .aliases
+            .iter()
+            .cloned()
+            .chain(self.alias_of_attempt(provider, &attempt.request.state));
+        marks.set_upstream(provider.name(), &login, aliases.collect());
+        for (attribute, cause) in &person.unknown {
+            marks.add_unknown(Unknown::new(attribute, *cause));
         }
         if let Some(factor) = &person.factor {
             marks.set_factor(factor, FactorProof::Presented);
@@ -280,6 +293,36 @@ impl RequestContext<'_> {
             _ => Need::Nothing,
         }
     }
+}
+
+/// The text of the audit event of a login. It says which attributes are missing, and why.
+fn describe_login(
+    provider: &Provider,
+    attempt: &Attempt,
+    claims: &Claims,
+    person: &Person,
+) -> String {
+    let entity = attempt
+        .request
+        .entity
+        .as_ref()
+        .map(|entity| format!(" ({entity})"));
+    let missing: Vec<&str> = person
+        .unknown
+        .iter()
+        .map(|(name, _)| name.as_str())
+        .collect();
+    let without = claims
+        .incomplete
+        .as_ref()
+        .filter(|_| !missing.is_empty())
+        .map(|why| format!(", without {}: {why}", missing.join(", ")));
+    format!(
+        "{}{}: accepted{}",
+        provider.name(),
+        entity.unwrap_or_default(),
+        without.unwrap_or_default()
+    )
 }
 
 fn trial(claims: Claims, found: Result<Person, Failure>) -> UpstreamTrial {

@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 use super::super::attempt::{ATTEMPT_COOKIE, attempt_cookie, digest};
 use super::super::warn::Consent;
 use super::super::{LoginRequest, asked_by_query};
-use super::KNOWN_AS;
 use super::ways::{self, anybody};
+use super::{KNOWN_AS, OTHER_ACCOUNT};
+use crate::sign_in::gate;
 use crate::sign_in::request::{ClientInfo, RequestContext, set_cookie};
-use castor_cluster::tickets::{Session, TicketError};
+use castor_cluster::tickets::{Found, Session, TicketError};
 use castor_config::words::hexadecimal;
 use castor_services::authentication::Authentication;
 use castor_web::flow::FlowState;
@@ -23,6 +24,9 @@ use castor_web::{cookies, form};
 
 /// How long somebody can stay at the provider.
 const LIFE: Duration = Duration::from_secs(20 * 60);
+/// How long the second request of a double click waits for the session of the first, and how old that may be.
+const CLICK_WAIT: Duration = Duration::from_secs(2);
+const CLICK_AGE_MAX_MS: u64 = 5_000;
 /// Ends the state of an attempt that Castor has begun by itself. It is not in the ticket, which may be what gets lost.
 const AGAIN: &str = "_again";
 /// The cookie with a copy of what the latest attempt was for, and its longest value in bytes. It leads to the application if the
@@ -91,11 +95,17 @@ impl RequestContext<'_> {
             Authentication::of(&session.tgt.principal).provider() == Some(provider.name())
         };
         let is_enough = session.is_some_and(is_from_there) && !self.must_force(&asked, provider);
-        if asked.gateway || is_enough && trial.is_none() {
+        let other_account =
+            form::only(query.unwrap_or_default().as_bytes(), OTHER_ACCOUNT).is_some();
+        if asked.gateway || is_enough && trial.is_none() && !other_account {
             return self.by_cookie(&asked, Consent::NotAsked).await;
         }
         let attempt = Attempt {
             trial,
+            request: Request {
+                other_account,
+                ..Request::default()
+            },
             ..Attempt::default()
         };
         self.send_to(provider, &asked, attempt).await
@@ -223,8 +233,8 @@ impl RequestContext<'_> {
         address.filter(|address| !shared.iter().any(|one| one.contains(*address)))
     }
 
-    /// Uses up the attempt with this state, and says whether it is that of this browser. The same browser gets it again for some
-    /// seconds, because people click twice.
+    /// Uses up the attempt with this state, and says whether it is that of this browser. Only the same request gets it again,
+    /// if the reverse proxy sends it to a second node.
     pub(super) async fn take_attempt(
         &self,
         state: &str,
@@ -235,8 +245,11 @@ impl RequestContext<'_> {
         let browser = cookies::values(self.headers, ATTEMPT_COOKIE)
             .next()
             .map(digest);
-        let who = browser.as_deref().unwrap_or(KNOWN_AS);
-        let kept = self.sso.tickets.use_state_as(&id, who).await?;
+        let kept = self
+            .sso
+            .tickets
+            .use_state_as(&id, &self.client.request_id)
+            .await?;
         let kept = kept.filter(|kept| kept.subject == KNOWN_AS);
         let text = kept.and_then(|kept| kept.properties.into_iter().next());
         let attempt = text.and_then(|(_, text)| serde_json::from_str::<Attempt>(&text).ok());
@@ -246,6 +259,37 @@ impl RequestContext<'_> {
             let is_own = browser.as_ref() == Some(&attempt.browser);
             (attempt, is_own)
         }))
+    }
+
+    /// The alias of the session that this browser's answer with this state creates.
+    pub(super) fn alias_of_attempt(&self, provider: &Provider, state: &str) -> Option<String> {
+        let browser = cookies::values(self.headers, ATTEMPT_COOKIE).next()?;
+        Some(provider.alias(&["attempt", state, browser]))
+    }
+
+    /// The session that the first request of a double click creates. The browser has dropped that response, and its cookie.
+    pub(super) async fn await_first_click(
+        &self,
+        provider: &Provider,
+        state: &str,
+    ) -> Option<Session> {
+        let (tickets, aliases) = (&self.sso.tickets, [self.alias_of_attempt(provider, state)?]);
+        let appears = async {
+            loop {
+                if let Some(id) = tickets.sessions_with_aliases(&aliases).pop() {
+                    return id;
+                }
+                // The session may come from any node, and the store announces no arrivals.
+                tokio::time::sleep(CLICK_WAIT / 50).await;
+            }
+        };
+        let id = tokio::time::timeout(CLICK_WAIT, appears).await.ok()?;
+        match gate::look_up(self, &id).await {
+            Found::Live(session) if tickets.now() <= session.created + CLICK_AGE_MAX_MS => {
+                Some(*session)
+            }
+            _ => None,
+        }
     }
 
     /// The parameters of the login request with which an attempt began.

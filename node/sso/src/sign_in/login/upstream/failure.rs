@@ -6,6 +6,7 @@ use castor_upstream::{Cause, Failure, Provider};
 use http::StatusCode;
 
 use super::super::LoginRequest;
+use super::OTHER_ACCOUNT;
 use super::attempt::Attempt;
 use crate::sign_in::request::RequestContext;
 use castor_ops::audit::{self, Action, Reason, Why};
@@ -19,9 +20,8 @@ fn judged(cause: Cause) -> (Reason, StatusCode) {
         Cause::NotNow => (Reason::NotNow, StatusCode::FAILED_DEPENDENCY),
         Cause::Invalid | Cause::NotFresh => (Reason::UpstreamInvalid, StatusCode::BAD_REQUEST),
         Cause::Lost => (Reason::UpstreamLost, StatusCode::BAD_REQUEST),
-        Cause::Refused | Cause::Context | Cause::Cancelled => {
-            (Reason::UpstreamRefused, StatusCode::UNAUTHORIZED)
-        }
+        Cause::Cancelled => (Reason::UpstreamRefused, StatusCode::OK),
+        Cause::Refused | Cause::Context => (Reason::UpstreamRefused, StatusCode::UNAUTHORIZED),
         Cause::Missing | Cause::NotAllowed | Cause::NameTaken => {
             (Reason::UpstreamRules, StatusCode::FORBIDDEN)
         }
@@ -63,6 +63,8 @@ impl RequestContext<'_> {
         let has_choice = offered > 1 || self.offers_password(asked, offered);
         // The provider would name the same person again.
         let is_final = matches!(cause, Cause::NameTaken | Cause::Disabled | Cause::NoAccount);
+        let is_about_account = is_final || matches!(cause, Cause::NotAllowed | Cause::Missing);
+        let can_switch = is_about_account && provider.has_sessions();
         let own = provider.settings.help.as_ref().map(|link| link.0.clone());
         let page = UpstreamPage {
             kind: cause.as_str(),
@@ -75,6 +77,8 @@ impl RequestContext<'_> {
                 _ => own.or(contact),
             },
             again_url: (!is_final || !has_choice).then(|| self.way_to(asked, provider)),
+            other_account_url: can_switch
+                .then(|| format!("{}&{OTHER_ACCOUNT}=true", self.way_to(asked, provider))),
             choice_url: has_choice.then(|| self.way_to_choice(asked)),
             reference: (cause != Cause::Cancelled)
                 .then(|| audit::reference(&self.client.request_id)),

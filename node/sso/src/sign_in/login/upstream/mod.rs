@@ -31,6 +31,7 @@ use http::{Method, StatusCode};
 use crate::sign_in::Sso;
 use crate::sign_in::request::{HttpRequest, RequestContext};
 use castor_config::Config;
+use castor_config::upstream::Protocol;
 use castor_web::form::{self, Form};
 use castor_web::headers::Needs;
 use castor_web::pages::{ErrorKind, Page};
@@ -44,6 +45,10 @@ pub(in crate::sign_in) const KNOWN_AS: &str = "upstream";
 
 /// The parameter of a form that Castor's own page has sent again.
 const AGAIN: &str = "posted_again";
+/// Longest form with a SAML response, unless `http.max_body` is larger.
+const SAML_BODY_MAX: usize = 1 << 20;
+/// The parameter of a link that asks the provider for another account.
+const OTHER_ACCOUNT: &str = "other_account";
 /// The parameters of which an answer has one.
 const OF_ANSWERS: [&str; 5] = ["state", "code", "error", "ticket", "SAMLResponse"];
 
@@ -101,9 +106,15 @@ pub(super) async fn received(
     let context = request.context();
     let is_posted = request.head.method == Method::POST;
     let limit = context.sso.config.load().http.max_body.0;
+    let limit = if matches!(provider.settings.protocol(), Some(Protocol::Saml(_))) {
+        limit.max(SAML_BODY_MAX)
+    } else {
+        limit
+    };
     let Some(body) = form::read_body(body, limit).await else {
         tracing::warn!(
             provider = provider.name(),
+            limit,
             "an answer is longer than http.max_body"
         );
         return context.error_as(StatusCode::PAYLOAD_TOO_LARGE, ErrorKind::Request);
