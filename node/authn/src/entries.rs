@@ -6,6 +6,8 @@
 use serde::Deserialize;
 use toml::Spanned;
 
+use crate::attribute_list::Attributes;
+use castor_config::SESSION_ATTRIBUTES_MAX;
 use castor_config::text::look_alike;
 
 /// Most mistakes that are reported.
@@ -39,7 +41,10 @@ pub(super) struct Entry {
     pub(super) name: String,
     pub(super) password_line: usize,
     pub(super) password: String,
-    pub(super) attributes: toml::map::Map<String, toml::Value>,
+    /// Or what is wrong with them.
+    pub(super) attributes: Result<Attributes, String>,
+    /// `disabled = true` is among the attributes.
+    pub(super) has_misplaced_disabled: bool,
     pub(super) id: Option<String>,
     pub(super) disabled: bool,
 }
@@ -86,28 +91,42 @@ pub(super) struct Entries {
     /// At least one entry cannot be read and does not show its user, or the file ends in the middle of its last line: it may be cut
     /// off there.
     pub(super) has_nameless: bool,
+    /// The first line of the last entry, if the file ends before this entry is complete.
+    pub(super) truncated_at: Option<usize>,
 }
 
 /// Reads every entry that can be read.
 pub(super) fn read(text: &str) -> Entries {
     let mut entries = Entries::default();
-    if entries.add(text, 1).is_ok() {
-        return entries;
-    }
+    let mut may_be_missplit = false;
+    // One entry at a time: the syntax tree of a whole file takes many times its size.
     let blocks = blocks(text);
-    let is_cut = !text.ends_with('\n');
     let last = blocks.len().saturating_sub(1);
     for (index, (line, block)) in blocks.into_iter().enumerate() {
-        if let Err(mistake) = entries.add(block, line) {
-            if entries.mistakes.len() < MISTAKES_MAX {
-                entries.mistakes.push(mistake);
-            }
-            let spoilt = spoilt(block);
-            let is_named = |one: &Spoilt| !one.name.contains(char::REPLACEMENT_CHARACTER);
-            entries.has_nameless |=
-                is_cut && index == last || !spoilt.as_ref().is_some_and(is_named);
-            entries.spoilt.extend(spoilt);
+        let Err(mistake) = entries.add(block, line) else {
+            continue;
+        };
+        let is_incomplete = ["missing field", "unclosed"]
+            .iter()
+            .any(|says| mistake.says.starts_with(says));
+        if index == last && (is_incomplete || !text.ends_with('\n')) {
+            entries.truncated_at = Some(line);
         }
+        if entries.mistakes.len() < MISTAKES_MAX {
+            entries.mistakes.push(mistake);
+        }
+        let spoilt = spoilt(block);
+        let is_named = |one: &Spoilt| !one.name.contains(char::REPLACEMENT_CHARACTER);
+        entries.has_nameless |=
+            entries.truncated_at.is_some() || !spoilt.as_ref().is_some_and(is_named);
+        entries.spoilt.extend(spoilt);
+        may_be_missplit |=
+            block.contains("\"\"\"") || block.contains("'''") || !block.starts_with("[[user]]");
+    }
+    // A line of a multi-line string can look like a table, and a table of attributes can be written in unusual ways.
+    let mut whole = Entries::default();
+    if may_be_missplit && whole.add(text, 1).is_ok() {
+        return whole;
     }
     entries
 }
@@ -115,10 +134,8 @@ pub(super) fn read(text: &str) -> Entries {
 impl Entries {
     /// Adds all users of a part that starts at line `first`, or none of them.
     fn add(&mut self, text: &str, first: usize) -> Result<(), Mistake> {
-        let line_of = |offset: usize| {
-            let before = text.as_bytes().get(..offset).unwrap_or_default();
-            first + before.iter().filter(|byte| **byte == b'\n').count()
-        };
+        let line_ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
+        let line_of = |offset: usize| first + line_ends.partition_point(|end| *end < offset);
         if let Some(at) = text.find(char::REPLACEMENT_CHARACTER) {
             return Err(Mistake {
                 line: line_of(at),
@@ -137,11 +154,47 @@ impl Entries {
                 name: user.name.into_inner(),
                 password_line: line_of(user.password.span().start),
                 password: user.password.into_inner(),
-                attributes: user.attributes,
+                has_misplaced_disabled: user.attributes.get("disabled")
+                    == Some(&toml::Value::Boolean(true)),
+                attributes: attributes(user.attributes),
                 id: user.id,
                 disabled: user.disabled,
             }));
         Ok(())
+    }
+}
+
+/// The attributes of a user, as written in a file.
+fn attributes(table: toml::map::Map<String, toml::Value>) -> Result<Attributes, String> {
+    let mut out = Vec::with_capacity(table.len());
+    let mut bytes = 0;
+    for (name, value) in table {
+        if name.is_empty() {
+            return Err("a name is empty".into());
+        }
+        let values = match value {
+            toml::Value::Array(items) => items.iter().map(scalar).collect::<Option<Vec<_>>>(),
+            one => scalar(&one).map(|text| vec![text]),
+        };
+        let values = values.ok_or_else(|| format!("{name} must be a text or a list of texts"))?;
+        bytes += name.len() + values.iter().map(String::len).sum::<usize>();
+        if bytes > SESSION_ATTRIBUTES_MAX {
+            return Err(format!("more than {SESSION_ATTRIBUTES_MAX} bytes"));
+        }
+        out.push((name, values));
+    }
+    Ok(out)
+}
+
+fn scalar(value: &toml::Value) -> Option<String> {
+    match value {
+        toml::Value::String(text) => Some(text.clone()),
+        toml::Value::Integer(number) => Some(number.to_string()),
+        toml::Value::Boolean(flag) => Some(flag.to_string()),
+        toml::Value::Float(_)
+        | toml::Value::Datetime(_)
+        | toml::Value::Array(_)
+        | toml::Value::Table(_) => None,
     }
 }
 
@@ -164,7 +217,10 @@ fn blocks(text: &str) -> Vec<(usize, &str)> {
 
 /// Whether a value is another way to write `false`, by an author who does not know TOML.
 fn says_no(value: &str) -> bool {
-    ["false", "no", "off", "0", "nein"].contains(&value.to_lowercase().as_str())
+    let value = value.to_lowercase();
+    // A truncated file can end within the word.
+    ["no", "off", "0", "nein"].contains(&value.as_str())
+        || !value.is_empty() && "false".starts_with(&value)
 }
 
 /// The user of an entry that cannot be read, if the text shows the name.
@@ -275,5 +331,17 @@ mod tests {
         let text = "[[user]]\nname = \"a\"\npassword = \"x\"\ndisabled = \"Zoe\"\n";
         let says = parsed(text).2.join("");
         assert!(says.contains("a text") && !says.contains("Zoe"), "{says}");
+    }
+
+    #[test]
+    fn a_multi_line_string_is_not_split() {
+        let (good, _, mistakes) = parsed(&format!("{GOOD}note = \"\"\"\n[x]\n\"\"\"\n{GOOD}"));
+        assert_eq!((good.len(), mistakes.len()), (2, 0), "{mistakes:?}");
+    }
+
+    #[test]
+    fn lines_are_right_in_a_long_file() {
+        let entries = read(&GOOD.repeat(20_000));
+        assert_eq!(entries.good.last().unwrap().password_line, 99_998);
     }
 }

@@ -10,6 +10,7 @@ mod capacity;
 mod client;
 mod config;
 mod confirm;
+mod csv_rows;
 pub mod demo;
 mod doctor;
 mod documents;

@@ -8,9 +8,6 @@ use anyhow::Context as _;
 use castor_proto::ids::NodeName;
 use castor_replication::driver::pki::Authority;
 use clap::{Args, Subcommand};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
-use zeroize::Zeroizing;
 
 use super::setup::secrets::new_ring;
 use super::{Done, Failure, print, renewal, say};
@@ -237,11 +234,11 @@ fn issue(args: &IssueArgs, force: bool, clock: &Clock) -> Done {
 fn read_authority(dir: &Path) -> anyhow::Result<Authority> {
     let read = |name: &str| {
         let path = dir.join(name);
-        std::fs::read_to_string(&path)
+        castor_config::pem::read_text(&path)
             .with_context(|| format!("{}; `castor pki init` makes it", path.display()))
     };
     let certificate = read("ca.pem")?;
-    let key = Zeroizing::new(read("ca.key")?);
+    let key = read("ca.key")?;
     let cluster = cluster_of(&certificate)
         .with_context(|| format!("{} is no cluster's authority", dir.join("ca.pem").display()))?;
     Ok(Authority::from_pem(&cluster, &certificate, &key)?)
@@ -250,7 +247,8 @@ fn read_authority(dir: &Path) -> anyhow::Result<Authority> {
 /// The cluster that an authority is for: it may issue only names below `<cluster>.castor.internal`.
 pub(super) fn cluster_of(certificate: &str) -> Option<String> {
     use x509_parser::extensions::GeneralName;
-    let der = CertificateDer::from_pem_slice(certificate.as_bytes()).ok()?;
+    let pem = castor_config::pem::Pem::parse(certificate).ok()?;
+    let der = pem.certificates().ok()?.into_iter().next()?;
     let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
     let constraints = parsed.name_constraints().ok()??;
     let trees = constraints.value.permitted_subtrees.as_ref()?;

@@ -10,8 +10,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use castor_proto::ids::NodeName;
 use castor_replication::driver::pki::{Authority, Pem};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use x509_parser::extensions::GeneralName;
 
 use super::pki::cluster_of;
@@ -241,8 +239,9 @@ pub(super) fn node_of(certificate: &Path) -> Option<String> {
 
 /// The names and addresses that a certificate is for.
 fn hosts(pem: &str) -> anyhow::Result<Vec<String>> {
-    let der = CertificateDer::from_pem_slice(pem.as_bytes())?;
-    let (_, parsed) = x509_parser::parse_x509_certificate(&der)?;
+    let chain = castor_config::pem::Pem::parse(pem)?.certificates()?;
+    let der = chain.first().context("no certificate")?;
+    let (_, parsed) = x509_parser::parse_x509_certificate(der)?;
     let names = parsed
         .subject_alternative_name()?
         .map(|found| &found.value.general_names);
@@ -262,7 +261,8 @@ fn hosts(pem: &str) -> anyhow::Result<Vec<String>> {
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+    let text = castor_config::pem::read_text(path).with_context(|| path.display().to_string())?;
+    Ok(text.to_string())
 }
 
 #[cfg(test)]

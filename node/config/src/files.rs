@@ -2,7 +2,7 @@
 //! secrets.
 
 use std::fs::{File, OpenOptions};
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
@@ -17,11 +17,44 @@ pub const PUBLIC: u32 = 0o644;
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn read_up_to(path: &Path, bytes_max: u64) -> std::io::Result<Vec<u8>> {
+pub fn read_up_to(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let file = File::open(path)?;
     file.take(bytes_max + 1).read_to_end(&mut bytes)?;
     Ok(bytes)
+}
+
+/// The bytes of a file. A larger one is refused before it is read.
+///
+/// # Errors
+/// The file cannot be read, or [`io::ErrorKind::FileTooLarge`].
+pub fn read_whole(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let file = File::open(path)?;
+    if file.metadata()?.len() > bytes_max {
+        return Err(too_large(bytes_max));
+    }
+    read_stream(file, bytes_max)
+}
+
+/// The same for input whose length is not known in advance, such as a pipe.
+///
+/// # Errors
+/// As [`read_whole`].
+pub fn read_stream(input: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > bytes_max {
+        return Err(too_large(bytes_max));
+    }
+    Ok(bytes)
+}
+
+fn too_large(bytes_max: u64) -> io::Error {
+    let says = match bytes_max >> 20 {
+        0 => format!("larger than {bytes_max} bytes"),
+        mebibytes => format!("larger than {mebibytes} MiB"),
+    };
+    io::Error::new(io::ErrorKind::FileTooLarge, says)
 }
 
 /// Refuses when one of `paths` exists and `force` is not given, before anything is written.
@@ -59,4 +92,21 @@ pub fn write(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
         let _ = std::fs::remove_file(&beside);
     }
     written.with_context(|| format!("cannot write {shown}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oversized_file_or_stream_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(1 << 20).unwrap();
+        assert_eq!(read_whole(file.path(), 1 << 20).unwrap().len(), 1 << 20);
+        file.as_file().set_len((1 << 20) + 1).unwrap();
+        let error = read_whole(file.path(), 1 << 20).unwrap_err();
+        assert_eq!(error.to_string(), "larger than 1 MiB");
+        let error = read_stream(io::repeat(0), 10).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
+    }
 }

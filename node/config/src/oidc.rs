@@ -1,6 +1,6 @@
 //! `[oidc]`: the OpenID Connect provider and OAuth 2 server.
 
-use super::schema::section;
+use super::schema::{Reader, section};
 use std::path::Path;
 
 use super::types::{Period, PublicUrl};
@@ -27,6 +27,66 @@ section! {
         /// Whether people are asked once [what an application may learn](../operating/openid-connect.md#what-people-are-asked). A
         /// definition with `bypassApprovalPrompt` asks nobody.
         ask_consent: bool = "true", Shared;
+    }
+}
+
+/// Claims that the provider sets itself, whatever attributes a user has.
+const RESERVED_CLAIMS: [&str; 17] = [
+    "iss",
+    "sub",
+    "aud",
+    "azp",
+    "exp",
+    "iat",
+    "nbf",
+    "jti",
+    "auth_time",
+    "nonce",
+    "acr",
+    "amr",
+    "sid",
+    "at_hash",
+    "c_hash",
+    "events",
+    "cnf",
+];
+
+/// Why an entry of `oidc.claims` would have no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum IgnoredClaim {
+    /// `sub`
+    #[error(
+        "the service definition decides about sub: set usernameAttributeProvider in each definition"
+    )]
+    Subject,
+    /// Another claim of the protocol.
+    #[error("Castor sets this claim itself: remove the entry")]
+    Reserved,
+    /// Only one of them would be used.
+    #[error("a claim takes one attribute: keep one")]
+    SeveralAttributes,
+}
+
+impl IgnoredClaim {
+    /// Checks a claim that is mapped to so many attributes.
+    pub fn find(claim: &str, attributes: usize) -> Option<Self> {
+        match claim {
+            "sub" => Some(Self::Subject),
+            _ if RESERVED_CLAIMS.contains(&claim) => Some(Self::Reserved),
+            _ => (attributes > 1).then_some(Self::SeveralAttributes),
+        }
+    }
+}
+
+impl Oidc {
+    pub(super) fn check(&self, reader: &mut Reader<'_>) {
+        for claim in &self.claims {
+            let is_rival = |other: &&Assigned| other.name == claim.name && *other != claim;
+            let attributes = claim.values.len() + self.claims.iter().filter(is_rival).count();
+            if let Some(why) = IgnoredClaim::find(&claim.name, attributes) {
+                reader.note_key("oidc.claims", &format!("{}: {why}", claim.name));
+            }
+        }
     }
 }
 

@@ -75,7 +75,7 @@ pub fn as_markdown() -> String {
         "# Configuration\n\nCastor reads one TOML file, `/etc/castor/castor.toml` unless `--config` names another \
          one.\n\n- An environment variable overrides a key of the file: `CASTOR_HTTP__TLS__KEY` sets `http.tls.key`.\n  \
          Castor ignores variables without `__`.\n- `--set http.tls.key=value` overrides both.\n- In a variable and \
-         in `--set`, commas separate the items of a list.\n- Relative paths in the file start at the folder of the \
+         in `--set`, commas separate the items of a list. An item with a comma needs quotes:\n  `--set 'console.admins=[\"memberOf=cn=staff,dc=example\"]'`.\n- Relative paths in the file start at the folder of the \
          file.\n- Castor refuses unknown keys.\n- A secret can stand in a file of its own: add `_file` to the key \
          and name the file (`ops.token_file`).\n\n`castor config check` finds mistakes without starting a node. \
          `castor config show` lists the values in\nforce and where each comes from. A changed key marked *reload* \

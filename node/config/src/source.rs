@@ -177,11 +177,7 @@ pub fn read_bounded(path: &Path) -> std::io::Result<String> {
 /// # Errors
 /// The file cannot be read, is larger, or is not text.
 pub fn read_up_to(path: &Path, bytes_max: u64) -> std::io::Result<String> {
-    let bytes = files::read_up_to(path, bytes_max)?;
-    if bytes.len() as u64 > bytes_max {
-        let says = format!("larger than {} MiB", bytes_max >> 20);
-        return Err(std::io::Error::other(says));
-    }
+    let bytes = files::read_whole(path, bytes_max)?;
     decode(&bytes).map_err(std::io::Error::other)
 }
 

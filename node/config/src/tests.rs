@@ -457,3 +457,19 @@ proptest::proptest! {
         let _ = load(&sources);
     }
 }
+
+#[test]
+fn a_claim_that_would_be_ignored_is_refused() {
+    for (claims, says) in [
+        ("\"sub=employeeNumber\"", "usernameAttributeProvider"),
+        ("\"acr=level\"", "sets this claim itself"),
+        ("\"email=mail,otherMail\"", "one attribute"),
+        ("\"email=mail\", \"email=otherMail\"", "one attribute"),
+    ] {
+        let found = problems(&format!("[oidc]\nclaims = [{claims}]\n"));
+        assert!(
+            found[0].contains("oidc.claims") && found[0].contains(says),
+            "{found:?}"
+        );
+    }
+}

@@ -71,6 +71,19 @@ pub fn look_alike(line: &str) -> &'static str {
     line.chars().find_map(what).unwrap_or_default()
 }
 
+/// The first character of a value that an editor does not show: a blank at either end, other white space, or a control or format
+/// character.
+pub fn find_invisible(value: &str) -> Option<char> {
+    if value.starts_with(' ') || value.ends_with(' ') {
+        return Some(' ');
+    }
+    value.chars().find(|c| {
+        c.is_control()
+            || c.is_whitespace() && *c != ' '
+            || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+    })
+}
+
 fn utf8(bytes: &[u8]) -> Result<String, NotText> {
     if bytes.contains(&0) {
         return Err(NotText::Binary);

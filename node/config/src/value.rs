@@ -85,7 +85,9 @@ impl<T: ListItem> Value for Vec<T> {
 
     fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
         let toml::Value::Array(items) = value else {
-            return Err(Mismatch::default());
+            let has_commas = value.as_str().is_some_and(|text| text.contains(','));
+            let remedy = "write brackets, and quotes around each item; in a shell, put single quotes around it all";
+            return Err(Mismatch(has_commas.then(|| remedy.to_owned())));
         };
         items
             .iter()
@@ -98,19 +100,66 @@ impl<T: ListItem> Value for Vec<T> {
             .collect()
     }
 
-    /// Items separated by commas, or a list as in the file, even when a shell has removed its quotes.
+    /// Items separated by commas, or a list as in the file, even when a shell has removed its quotes. A text with more than one
+    /// reading stays a text, which is refused.
     fn text_to_toml(text: &str) -> toml::Value {
         let text = text.trim();
+        if let Some(toml::Value::Array(items)) = super::source::toml_value(text)
+            && items
+                .iter()
+                .all(|item| item.as_str().is_some_and(|item| !item.is_empty()))
+        {
+            return toml::Value::Array(items);
+        }
         let listed = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
-        toml::Value::Array(
-            listed
-                .unwrap_or(text)
-                .split(',')
-                .map(|item| item.trim().trim_matches(['"', '\'']))
-                .filter(|item| !item.is_empty())
-                .map(T::text_to_toml)
-                .collect(),
-        )
+        match split_list(listed.unwrap_or(text)).as_deref() {
+            None => toml::Value::String(text.to_owned()),
+            // Files of environment variables keep the quotes around a whole value.
+            Some([whole])
+                if listed.is_none()
+                    && *whole != text
+                    && (whole.starts_with('[') || !whole.contains('=')) =>
+            {
+                Self::text_to_toml(whole)
+            }
+            Some(items) => toml::Value::Array(items.iter().copied().map(T::text_to_toml).collect()),
+        }
+    }
+}
+
+/// Splits at commas outside quotes. `None` if a quote is misplaced, or a comma may be part of an LDAP name.
+///
+/// *Security*: `memberOf=cn=staff,ou=groups` as two rules would admit everybody whose `ou` is `groups`.
+fn split_list(mut rest: &str) -> Option<Vec<&str>> {
+    const NAME_PARTS: [&str; 8] = ["cn", "ou", "o", "dc", "c", "l", "st", "uid"];
+    let (mut items, mut follows_name) = (Vec::new(), false);
+    loop {
+        rest = rest.trim_start_matches(|c: char| c == ',' || c.is_whitespace());
+        let item = match rest.chars().next() {
+            None => return Some(items),
+            Some(quote @ ('"' | '\'')) => {
+                let (item, after) = rest.strip_prefix(quote)?.split_once(quote)?;
+                rest = after.trim_start();
+                if !rest.is_empty() && !rest.starts_with(',') {
+                    return None;
+                }
+                item
+            }
+            Some(_) => {
+                let (item, after) = rest.split_once(',').unwrap_or((rest, ""));
+                let (name, value) = item.split_once('=').unwrap_or_default();
+                let is_part = NAME_PARTS
+                    .iter()
+                    .any(|part| name.trim().eq_ignore_ascii_case(part));
+                if item.contains('"') || item.ends_with('\\') || follows_name && is_part {
+                    return None;
+                }
+                follows_name |= value.contains('=');
+                rest = after;
+                item.trim_end()
+            }
+        };
+        items.extend(Some(item).filter(|item| !item.is_empty()));
     }
 }
 
@@ -220,5 +269,42 @@ impl Value for Secret {
                 Err(Mismatch::default())
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read_list(text: &str) -> Result<Vec<String>, Mismatch> {
+        Vec::from_toml(&Vec::<String>::text_to_toml(text), Path::new(""))
+    }
+
+    #[test]
+    fn a_quoted_comma_does_not_split_an_item() {
+        let group = "memberOf=cn=staff,ou=groups,dc=example,dc=edu";
+        for (text, items) in [
+            (format!("[\"{group}\"]"), &[group][..]),
+            (format!("'[\"{group}\"]'"), &[group]),
+            (format!("\"{group}\""), &[group]),
+            (format!("[jane, '{group}']"), &["jane", group]),
+            ("\"jane,o'brien\"".to_owned(), &["jane", "o'brien"]),
+            ("jane, ou=it,".to_owned(), &["jane", "ou=it"]),
+        ] {
+            assert_eq!(read_list(&text).unwrap(), items, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_list_with_two_readings_is_refused() {
+        for text in [
+            "memberOf=cn=staff,ou=groups",
+            "[memberOf=cn=staff, OU=groups]",
+            "memberOf=\"cn=staff,x=y\"",
+            "[\"jane\", \"joe]",
+        ] {
+            let remedy = read_list(text).unwrap_err().0.unwrap();
+            assert!(remedy.contains("quotes"), "{text}");
+        }
     }
 }

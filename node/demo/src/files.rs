@@ -141,8 +141,8 @@ pub(super) fn users(dir: &Path, state: &State, args: &DemoArgs, rng: &Rng) -> an
         ));
     }
     if let Some(file) = &args.users {
-        let others =
-            std::fs::read_to_string(file).with_context(|| format!("--users {}", file.display()))?;
+        let others = castor_config::source::read_up_to(file, castor_authn::file::FILE_MAX)
+            .with_context(|| format!("--users {}", file.display()))?;
         let table: Table =
             toml::from_str(&others).with_context(|| format!("--users {}", file.display()))?;
         let names = table

@@ -24,6 +24,9 @@ const SETTLE: Duration = Duration::from_millis(300);
 /// come or gone, cause no event.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
+/// Parts whose valid entries take effect although others have mistakes.
+const TAKEN_BY_ENTRY: [&str; 3] = ["users", "services", "attributes"];
+
 type Reload = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
 
 struct Item {
@@ -120,10 +123,14 @@ impl Reloader {
 
     /// Notes the mistake of a part that was not taken.
     pub fn note(&self, name: &'static str, says: String) {
-        tracing::error!(
-            what = name,
-            "refused, the old content stays in force: {says}"
-        );
+        if TAKEN_BY_ENTRY.contains(&name) {
+            tracing::error!(what = name, "some entries were refused: {says}");
+        } else {
+            tracing::error!(
+                what = name,
+                "refused, the old content stays in force: {says}"
+            );
+        }
         self.metrics.degraded.set(name, Some(says));
         self.metrics.reload_success.set(0);
     }

@@ -24,6 +24,7 @@ use castor_authn::ldap::LdapAuthenticator;
 use castor_authn::password::HashPool;
 use castor_cluster::keys::Stored;
 use castor_config::clock::{Clock, Rng};
+use castor_config::pem;
 use castor_config::source::read_bounded;
 use castor_config::types::{AuditOutput, Listen};
 use castor_config::{Cluster, Config, Loaded};
@@ -76,7 +77,11 @@ impl Checked {
             .map(ToString::to_string)
             .collect();
         let services = (!services.is_empty()).then(|| services.join("\n"));
-        let found = [("users", self.users.problems()), ("services", services)];
+        let found = [
+            ("users", self.users.problems()),
+            ("services", services),
+            ("attributes", Source::problems(&self.sources)),
+        ];
         let found = found.into_iter();
         found
             .filter_map(|(name, says)| Some((name, says?)))
@@ -409,9 +414,9 @@ pub fn cluster_identity(
 
 /// The same; an error also says whether it may pass by itself.
 fn identity(config: &Cluster, node: &NodeName, clock: &Clock) -> Result<NodeIdentity, Problem> {
-    let read = |key, path: &Path| read(key, path).map_err(|says| Problem::about(says, [path]));
+    let read = |key, path: &Path| read_pem(key, path).map_err(|says| Problem::about(says, [path]));
     let certificate = read("cluster.certificate", &config.certificate)?;
-    let key = zeroize::Zeroizing::new(read("cluster.key", &config.key)?);
+    let key = read("cluster.key", &config.key)?;
     let authority = read("cluster.ca_file", &config.ca_file)?;
     let pem = IdentityPem {
         certificate: certificate.as_bytes(),
@@ -450,17 +455,26 @@ fn keyring(config: &Config) -> Result<Stored, Problem> {
 }
 
 fn read(key: &str, path: &Path) -> Result<String, String> {
-    read_bounded(path).map_err(|error| {
-        let remedy = match error.kind() {
-            std::io::ErrorKind::NotFound => "make it with `castor pki`, or name another file",
-            std::io::ErrorKind::PermissionDenied => "make it readable for the service",
-            _ => "name another file",
-        };
-        format!(
-            "{key}: {}: cannot be read: {error}; {remedy}",
-            path.display()
-        )
+    read_bounded(path).map_err(|error| describe_unreadable(key, path, &error))
+}
+
+fn read_pem(key: &str, path: &Path) -> Result<zeroize::Zeroizing<String>, String> {
+    pem::read_text(path).map_err(|error| match error {
+        pem::Error::Unreadable(error) => describe_unreadable(key, path, &error),
+        error => format!("{key}: {}: {error}", path.display()),
     })
+}
+
+fn describe_unreadable(key: &str, path: &Path, error: &std::io::Error) -> String {
+    let remedy = match error.kind() {
+        std::io::ErrorKind::NotFound => "make it with `castor pki`, or name another file",
+        std::io::ErrorKind::PermissionDenied => "make it readable for the service",
+        _ => "name another file",
+    };
+    format!(
+        "{key}: {}: cannot be read: {error}; {remedy}",
+        path.display()
+    )
 }
 
 /// The group of the administration socket. That of the help desk must be there, too.

@@ -10,9 +10,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 pub use castor_signing::KeyKind;
 use castor_signing::PrivateKey;
+use castor_signing::pem::{self, Pem};
 use jiff::Timestamp;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use x509_parser::public_key::PublicKey;
 
 /// Why a key or a certificate cannot be used.
@@ -22,6 +21,10 @@ pub enum Error {
     PrivateKey(#[from] castor_signing::Error),
     #[error("the certificate cannot be read; give X.509 in PEM or base64")]
     NoCertificate,
+    #[error(transparent)]
+    Pem(pem::Error),
+    #[error("certificate number {0} cannot be read; copy it again, or remove it")]
+    Damaged(usize),
     #[error("the certificate's key is neither RSA with 2048 to 8192 bits nor EC P-256")]
     UnknownPublicKey,
     #[error("the certificate belongs to another private key")]
@@ -50,25 +53,33 @@ impl Certificate {
     /// [`Error::NoCertificate`] or [`Error::UnknownPublicKey`].
     pub fn read(text: &str) -> Result<Self, Error> {
         if text.contains("-----BEGIN") {
-            let der = CertificateDer::from_pem_slice(text.as_bytes());
-            return Self::from_der(&der.map_err(|_| Error::NoCertificate)?);
+            let all = Pem::parse(text).and_then(|pem| pem.certificates());
+            let all = all.map_err(|_| Error::NoCertificate)?;
+            return Self::from_der(all.first().ok_or(Error::NoCertificate)?);
         }
         let text: String = text.split_ascii_whitespace().collect();
         let der = STANDARD.decode(text).map_err(|_| Error::NoCertificate)?;
         Self::from_der(&der)
     }
 
-    /// Reads the certificates of a PEM text, or one in bare base64. Files often have a whole chain, so those after the first one
-    /// are left out if they cannot be used.
+    /// Reads the certificates of a PEM text, or one in bare base64. Files often have a whole chain, so a certificate after the
+    /// first is left out if its kind of key cannot verify signatures here.
     ///
     /// # Errors
     ///
-    /// As for [`read`](Self::read), about the first one.
+    /// One of them cannot be read, or the key of the first cannot be used.
     pub fn read_all(text: &str) -> Result<Vec<Self>, Error> {
-        let first = Self::read(text)?;
-        let others = CertificateDer::pem_slice_iter(text.as_bytes()).skip(1);
-        let others = others.filter_map(|der| Self::from_der(&der.ok()?).ok());
-        Ok(std::iter::once(first).chain(others).collect())
+        let all = Pem::parse(text).map_err(Error::Pem)?.certificates();
+        let mut usable = Vec::new();
+        for (number, der) in (1..).zip(all.map_err(|_| Error::NoCertificate)?) {
+            match Self::from_der(&der) {
+                Ok(certificate) => usable.push(certificate),
+                Err(Error::UnknownPublicKey) if number > 1 => {}
+                Err(Error::NoCertificate) if number > 1 => return Err(Error::Damaged(number)),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(usable)
     }
 
     fn from_der(der: &[u8]) -> Result<Self, Error> {
@@ -218,16 +229,25 @@ mod tests {
         Credential::read(sample!("idp-pkcs1.key"), sample!("idp.crt")).unwrap();
         let wrapped = sp().base64().replace('A', "A\n  ");
         assert_eq!(Certificate::read(&wrapped), Ok(sp()));
-        let both = format!(
-            "The next key:\n{}\n{}\n-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
-            sample!("sp.crt"),
-            sample!("idp.crt")
-        );
-        let both = Certificate::read_all(&both).unwrap();
-        assert_eq!(both, [sp(), idp().certificate().clone()]);
         assert_eq!(Certificate::read_all(&wrapped), Ok(vec![sp()]));
         assert_eq!(Certificate::read_all(""), Err(Error::NoCertificate));
         assert_eq!(sp().not_after().to_string(), "2099-01-01T00:00:00Z");
+    }
+
+    #[test]
+    fn every_certificate_of_a_joined_file_is_read_or_named() {
+        let joined = format!(
+            "\u{feff}{}{}",
+            sample!("sp.crt").trim_end(),
+            sample!("idp.crt")
+        );
+        let both = vec![sp(), idp().certificate().clone()];
+        assert_eq!(Certificate::read_all(&joined), Ok(both));
+        let third = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        assert_eq!(
+            Certificate::read_all(&(joined + third)),
+            Err(Error::Damaged(3))
+        );
     }
 
     #[test]

@@ -23,6 +23,8 @@ pub(super) type KnownDefinitions = HashMap<PathBuf, Arc<RegisteredService>>;
 pub(super) struct Before {
     /// Its definitions, as they were last read without a mistake, and the stored ones beside them.
     pub(super) known: KnownDefinitions,
+    /// The files as they were last parsed.
+    pub(super) cache: super::file::Cache,
     /// The files that are gone, and whose definitions are still in force.
     missing: BTreeSet<PathBuf>,
     /// When a definition went, with its id, for [`AT_ONCE`].

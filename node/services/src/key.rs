@@ -8,8 +8,7 @@ use std::sync::Arc;
 use aws_lc_rs::rsa::{Pkcs1PublicEncryptingKey, PublicEncryptingKey};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rustls_pki_types::SubjectPublicKeyInfoDer;
-use rustls_pki_types::pem::PemObject as _;
+use castor_config::pem;
 
 /// Largest key file, in bytes.
 pub const KEY_MAX: usize = 16 * 1024;
@@ -32,14 +31,11 @@ impl EncryptingKey {
     /// # Errors
     /// What is wrong with the file.
     pub fn read(bytes: &[u8]) -> Result<Self, String> {
-        let der = if bytes.trim_ascii_start().starts_with(b"-----BEGIN") {
-            SubjectPublicKeyInfoDer::from_pem_slice(bytes)
-                .map_err(|_| "holds no `PUBLIC KEY` in PEM".to_owned())?
-                .to_vec()
-        } else {
-            bytes.to_vec()
-        };
-        let key = PublicEncryptingKey::from_der(&der)
+        let pem = pem::decode(bytes).map_err(|error| error.to_string())?;
+        let der = pem
+            .public_key()
+            .ok_or("holds no `PUBLIC KEY` in PEM or DER")?;
+        let key = PublicEncryptingKey::from_der(der)
             .map_err(|_| "is not an RSA public key of at least 2048 bits".to_owned())?;
         let key = Pkcs1PublicEncryptingKey::new(key)
             .map_err(|_| "is not usable for encryption".to_owned())?;

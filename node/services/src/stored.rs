@@ -71,24 +71,27 @@ impl StoredDefinition {
 /// All stored definitions. Each is read once, because a change of one must not cost the reading of thousands.
 #[derive(Debug, Default)]
 pub(super) struct Stored {
-    definitions: Vec<StoredDefinition>,
+    definitions: HashMap<String, StoredDefinition>,
     read: HashMap<String, (Arc<str>, Examined)>,
 }
 
 impl Stored {
     pub(super) fn set(&mut self, definitions: Vec<StoredDefinition>) {
-        self.definitions = definitions;
+        self.definitions = definitions
+            .into_iter()
+            .map(|one| (one.key.clone(), one))
+            .collect();
     }
 
     pub(super) fn has(&self, key: &str) -> bool {
-        self.definitions.iter().any(|one| one.key == key)
+        self.definitions.contains_key(key)
     }
 
     /// Those that no file replaces, read.
     pub(super) fn beside(&mut self, files: &[Examined]) -> Vec<Examined> {
         let ids: HashSet<i64> = files.iter().filter_map(|file| file.outline.id).collect();
         let mut known = std::mem::take(&mut self.read);
-        for one in &self.definitions {
+        for one in self.definitions.values() {
             let same = known.remove(&one.key).filter(|(text, _)| *text == one.text);
             // A key file that could not be read may be there now.
             let same = same.filter(|(_, examined)| examined.report.errors.is_empty());

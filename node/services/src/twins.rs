@@ -39,6 +39,13 @@ impl Single {
         Self::of(key, &whole(&json::parse(text).ok()?))
     }
 
+    /// Whether the text of a definition can be for the same application. Much faster than [`Self::read`], and never wrong when it
+    /// says no: every word of the id must be in the text, unless an escape could hide it.
+    pub fn may_be_in(&self, text: &str) -> bool {
+        let mut words = self.entity_id.split(|c: char| !c.is_ascii_alphanumeric());
+        words.all(|word| text.contains(word)) || text.contains("\\u") || text.contains("&#")
+    }
+
     /// The application.
     pub fn entity_id(&self) -> &str {
         &self.entity_id
@@ -190,6 +197,14 @@ mod tests {
     fn single(key: &str, pattern: &str) -> Single {
         let document = json!({ "@class": uploaded::CLASS, "name": "Wiki", "serviceId": pattern });
         Single::of(key, &document).unwrap()
+    }
+
+    #[test]
+    fn only_possible_twins_have_to_be_parsed() {
+        let wanted = single("1", "https://app17.edu/sp");
+        assert!(wanted.may_be_in(r#"{"serviceId": "^https://app17\\.edu/sp$"}"#));
+        assert!(wanted.may_be_in(r#"{"serviceId": "https://\u0061pp17.edu/sp"}"#));
+        assert!(!wanted.may_be_in(r#"{"serviceId": "https://app18.edu/sp"}"#));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! SAML and OpenID Connect share them. Nothing here opens a file or a connection or reads a clock. The cryptographic
 //! library draws the random numbers that signatures need.
 
+pub mod pem;
 mod private_key;
 mod public_key;
 

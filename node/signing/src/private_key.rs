@@ -13,9 +13,9 @@ use aws_lc_rs::signature::{
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::PrivateKeyDer;
-use rustls_pki_types::pem::PemObject as _;
 use zeroize::{Zeroize as _, Zeroizing};
 
+use crate::pem::Pem;
 use crate::{KeyKind, Numbers, PublicKey};
 
 /// Why a private key cannot be used.
@@ -58,7 +58,8 @@ impl PrivateKey {
         if pem.contains("ENCRYPTED") {
             return Err(Error::Passphrase);
         }
-        let mut der = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| Error::NoKey)?;
+        let der = Pem::parse(pem).and_then(|pem| pem.private_key());
+        let mut der = der.map_err(|_| Error::NoKey)?;
         let key = Self::from_der(&der);
         der.zeroize();
         key.ok_or(Error::UnknownKey)

@@ -46,6 +46,10 @@ pub(super) fn reloader(checked: &Checked, shared: &Shared) -> Reloader {
     let (people, live) = (shared.people.clone(), shared.live.clone());
     // One mistake in a directory or source keeps all of them as they were.
     reloader.add("authn", [], move || people.reload(&live.load().authn));
+    let sources = shared.people.sources.clone();
+    reloader.add("attributes", [], move || {
+        castor_authn::attributes::Source::problems(&sources.load()).map_or(Ok(()), Err)
+    });
     let live = shared.live.clone();
     reloader.watch_also(move || people::files(&live.load().authn));
     let (services, documents) = (Arc::clone(&checked.services), shared.documents.clone());

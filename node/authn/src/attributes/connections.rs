@@ -186,16 +186,8 @@ fn is_local(host: &str) -> bool {
 }
 
 fn authorities(path: &Path) -> Result<Vec<u8>, String> {
-    let text = config::source::read_bounded(path);
-    let text = text.map_err(|error| format!("ca_file: {}: {error}", path.display()))?;
-    if text.contains("-----BEGIN CERTIFICATE-----") {
-        Ok(text.into_bytes())
-    } else {
-        let path = path.display();
-        Err(format!(
-            "ca_file: {path}: holds no certificate; give a PEM file with authorities"
-        ))
-    }
+    let text = config::pem::read_certificate_text(path).map(String::into_bytes);
+    text.map_err(|error| format!("ca_file: {}: {error}", path.display()))
 }
 
 /// One connection.

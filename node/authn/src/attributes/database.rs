@@ -22,7 +22,7 @@ use castor_config::{self as config, Merge};
 const ROWS_MAX: usize = 1_000;
 
 /// What a source has about a user.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Answer {
     pub(super) attributes: Attributes,
     /// Whether the source may have more.

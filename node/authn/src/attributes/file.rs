@@ -1,20 +1,39 @@
 //! Users' attributes from a JSON or TOML file.
+//!
+//! `null` is no value. A wrong value is left out and reported, and the attributes of its user are marked as incomplete.
 
-use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use arc_swap::ArcSwap;
+use serde::Deserializer as _;
+use serde::de::{MapAccess, Visitor};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use toml::Spanned;
 
-use super::Attributes;
-use crate::file::{FILE_MAX, attributes};
+use super::database::Answer;
+use crate::file::FILE_MAX;
 use crate::spelling::composed;
+use castor_config::SESSION_ATTRIBUTES_MAX;
 use castor_config::source::read_up_to;
+
+/// Most mistakes that are reported.
+const MISTAKES_MAX: usize = 100;
 
 /// The content of the file.
 #[derive(Debug)]
 pub struct People {
     path: PathBuf,
-    by_name: ArcSwap<HashMap<String, Attributes>>,
+    content: ArcSwap<Content>,
+}
+
+#[derive(Debug, Default)]
+struct Content {
+    by_name: HashMap<String, Answer>,
+    /// Each with its line, and without the user name.
+    mistakes: Vec<String>,
 }
 
 impl People {
@@ -24,7 +43,7 @@ impl People {
     /// What is wrong with the file.
     pub fn open(path: PathBuf) -> Result<Self, String> {
         Ok(Self {
-            by_name: ArcSwap::from_pointee(read(&path)?),
+            content: ArcSwap::from_pointee(read(&path)?),
             path,
         })
     }
@@ -39,18 +58,33 @@ impl People {
     /// # Errors
     /// What is wrong with the file.
     pub fn reload(&self) -> Result<(), String> {
-        self.by_name.store(read(&self.path)?.into());
+        self.content.store(read(&self.path)?.into());
         Ok(())
     }
 
+    /// The values that were left out, one line each.
+    pub fn problems(&self) -> Option<String> {
+        let content = self.content.load();
+        let lines = content
+            .mistakes
+            .iter()
+            .map(|says| format!("{}: {says}", self.path.display()));
+        let lines: Vec<String> = lines.collect();
+        (!lines.is_empty()).then(|| lines.join("\n"))
+    }
+
     /// The attributes of a user.
-    pub fn get(&self, id: &str) -> Attributes {
-        let by_name = self.by_name.load();
-        by_name.get(&*composed(id)).cloned().unwrap_or_default()
+    pub(super) fn get(&self, id: &str) -> Answer {
+        let content = self.content.load();
+        content
+            .by_name
+            .get(&*composed(id))
+            .cloned()
+            .unwrap_or_default()
     }
 }
 
-fn read(path: &Path) -> Result<HashMap<String, Attributes>, String> {
+fn read(path: &Path) -> Result<Content, String> {
     let text = read_up_to(path, FILE_MAX);
     let text = text.map_err(|error| format!("{}: cannot be read: {error}", path.display()))?;
     let is_json = path
@@ -59,63 +93,191 @@ fn read(path: &Path) -> Result<HashMap<String, Attributes>, String> {
     parse(&text, is_json).map_err(|says| format!("{}: {says}", path.display()))
 }
 
-fn parse(text: &str, is_json: bool) -> Result<HashMap<String, Attributes>, String> {
-    // TOML never begins with a brace.
-    let people: toml::Table = if is_json || text.trim_start().starts_with('{') {
-        serde_json::from_str(text).map_err(|error| {
-            format!(
-                "{error}; people are written as {{ \"ada\": {{ \"mail\": [\"a@example.edu\"] }} }}"
-            )
-        })?
-    } else {
-        toml::from_str(text).map_err(|error| {
-            let before = error.span().and_then(|span| text.get(..span.start));
-            let line = before.unwrap_or_default().matches('\n').count() + 1;
-            format!("line {line}: {}", error.message())
-        })?
+fn parse(text: &str, is_json: bool) -> Result<Content, String> {
+    let line_of = |offset: usize| text.get(..offset).unwrap_or_default().matches('\n').count() + 1;
+    let mut content = Content::default();
+    let mut add = |name: &str, offset: usize, value: Option<Value>| {
+        for says in content.add(name, value) {
+            if content.mistakes.len() < MISTAKES_MAX {
+                content
+                    .mistakes
+                    .push(format!("line {}: {says}", line_of(offset)));
+            }
+        }
     };
-    let mut by_name = HashMap::with_capacity(people.len());
-    for (name, of_them) in people {
-        let toml::Value::Table(of_them) = of_them else {
-            return Err(format!(
-                "{name}: must have a table of attributes, such as {{ \"mail\": [\"a@example.edu\"] }}"
-            ));
-        };
-        let of_them = attributes(of_them).map_err(|says| format!("{name}: {says}"))?;
-        if by_name
-            .insert(composed(&name).into_owned(), of_them)
-            .is_some()
-        {
-            return Err(format!("{name}: stands there twice"));
+    // TOML never begins with a brace.
+    if is_json || text.trim_start().starts_with('{') {
+        let mut reader = serde_json::Deserializer::from_str(text);
+        let users = reader
+            .deserialize_map(Members)
+            .and_then(|users| reader.end().map(|()| users));
+        let users = users.map_err(|error| {
+            format!(
+                "{error}; users are written as {{ \"ada\": {{ \"mail\": [\"a@example.edu\"] }} }}"
+            )
+        })?;
+        for (name, raw) in users {
+            let offset = raw
+                .get()
+                .as_ptr()
+                .addr()
+                .saturating_sub(text.as_ptr().addr());
+            add(&name, offset, serde_json::from_str(raw.get()).ok());
+        }
+    } else {
+        let users: BTreeMap<Spanned<String>, toml::Value> =
+            toml::from_str(text).map_err(|error| {
+                let line = line_of(error.span().map_or(0, |span| span.start));
+                format!("line {line}: {}", error.message())
+            })?;
+        for (name, value) in users {
+            add(
+                name.get_ref(),
+                name.span().start,
+                serde_json::to_value(value).ok(),
+            );
         }
     }
-    Ok(by_name)
+    Ok(content)
+}
+
+impl Content {
+    /// Adds a user, and returns the mistakes in the entry.
+    fn add(&mut self, name: &str, value: Option<Value>) -> Vec<String> {
+        let answer = match self.by_name.entry(composed(name).into_owned()) {
+            Entry::Vacant(place) => place.insert(Answer::default()),
+            Entry::Occupied(first) => {
+                first.into_mut().is_truncated = true;
+                return vec!["this user is in the file twice: merge the entries".to_owned()];
+            }
+        };
+        let (mut mistakes, mut bytes) = (Vec::new(), 0);
+        match value {
+            Some(Value::Null) => {}
+            Some(Value::Object(attributes)) => {
+                for (name, value) in attributes {
+                    let Some(values) = texts(value).filter(|_| !name.is_empty()) else {
+                        mistakes.push(format!("`{name}` must be a named text, whole number, true, false, or a list of these"));
+                        continue;
+                    };
+                    let size = name.len() + values.iter().map(String::len).sum::<usize>();
+                    if bytes + size > SESSION_ATTRIBUTES_MAX {
+                        mistakes.push(format!(
+                            "`{name}` does not fit: a user can have {SESSION_ATTRIBUTES_MAX} bytes"
+                        ));
+                    } else if !values.is_empty() {
+                        bytes += size;
+                        answer.attributes.push((name, values));
+                    }
+                }
+            }
+            _ => mistakes.push(
+                "a user must have a table of attributes, such as { \"mail\": [\"a@example.edu\"] }"
+                    .to_owned(),
+            ),
+        }
+        // *Security*: a rule must not take a value that was left out for one that the user does not have.
+        answer.is_truncated = !mistakes.is_empty();
+        mistakes
+    }
+}
+
+fn texts(value: Value) -> Option<Vec<String>> {
+    let values = match value {
+        Value::Array(values) => values,
+        one => vec![one],
+    };
+    let texts = values
+        .into_iter()
+        .filter(|value| !value.is_null())
+        .map(|value| match value {
+            Value::String(text) => Some(text),
+            Value::Bool(flag) => Some(flag.to_string()),
+            Value::Number(number) if !number.is_f64() => Some(number.to_string()),
+            _ => None,
+        });
+    texts.collect()
+}
+
+/// Reads the members of a JSON object. A map would hide a name that is there twice.
+struct Members;
+
+impl<'de> Visitor<'de> for Members {
+    type Value = Vec<(String, &'de RawValue)>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn attributes(content: &Content, name: &str) -> Vec<String> {
+        let all = content.by_name[name].attributes.iter();
+        let mut all: Vec<String> = all
+            .map(|(name, values)| format!("{name}={}", values.join("+")))
+            .collect();
+        all.sort();
+        all
+    }
+
     #[test]
     fn json_and_toml_say_the_same() {
         let json = r#"{ "Ada": { "mail": ["a@example.edu", "b"], "staff": true, "room": 7 } }"#;
         let toml = "[Ada]\nmail = [\"a@example.edu\", \"b\"]\nstaff = true\nroom = 7\n";
-        let mut both = [parse(json, true).unwrap(), parse(toml, false).unwrap()];
-        for people in &mut both {
-            people.get_mut("Ada").unwrap().sort();
+        for content in [parse(json, true).unwrap(), parse(toml, false).unwrap()] {
+            assert_eq!(
+                attributes(&content, "Ada"),
+                ["mail=a@example.edu+b", "room=7", "staff=true"]
+            );
         }
-        assert_eq!(both[0], both[1]);
-        assert_eq!(both[0]["Ada"][0].1, ["a@example.edu", "b"]);
+    }
+
+    #[test]
+    fn null_is_no_value() {
+        let json = r#"{ "ada": { "badge": "7", "room": null }, "bob": { "badge": ["8", null] }, "cy": null }"#;
+        let content = parse(json, true).unwrap();
+        assert_eq!(attributes(&content, "ada"), ["badge=7"]);
+        assert_eq!(attributes(&content, "bob"), ["badge=8"]);
+        assert!(content.mistakes.is_empty() && !content.by_name["ada"].is_truncated);
+    }
+
+    #[test]
+    fn a_wrong_value_costs_only_itself() {
+        for (text, says) in [
+            (
+                "{\"bob\": {},\n\"ada\": {\"x\": 1.5, \"badge\": 7}}",
+                "line 2: `x` must be",
+            ),
+            ("[bob]\n[ada]\nx = {}\nbadge = 7", "line 2: `x` must be"),
+            (
+                "{\"bob\": {}, \"ada\": {\"badge\": 7},\n\"ada\": {}}",
+                "line 2: this user is in the file twice",
+            ),
+        ] {
+            let content = parse(text, false).unwrap();
+            assert_eq!(attributes(&content, "ada"), ["badge=7"], "{text}");
+            assert!(
+                content.mistakes[0].starts_with(says),
+                "{:?}",
+                content.mistakes
+            );
+            assert!(content.by_name["ada"].is_truncated && !content.by_name["bob"].is_truncated);
+        }
     }
 
     #[test]
     fn what_is_no_such_file_is_refused() {
         for (text, says) in [
-            ("{\"ada\": 1}", "must have a table"),
-            ("{\"\u{e9}\": {}, \"e\u{301}\": {}}", "twice"),
-            ("[ada]\nx = {}", "ada: x must be"),
             ("\n[ada", "line 2"),
             ("{\"ada\": ", "EOF"),
+            ("{}{}", "trailing"),
         ] {
             let error = parse(text, false).unwrap_err();
             assert!(error.contains(says), "{text}: {error}");

@@ -41,7 +41,7 @@ pub struct IncompleteSource {
     pub attributes: Vec<String>,
     /// Whether it would also change an attribute that the user has already.
     pub changes_values: bool,
-    /// Whether it answered, but has more rows than are read.
+    /// Whether it answered, but has more rows than are read, or a value that cannot be read.
     pub is_truncated: bool,
 }
 
@@ -155,6 +155,15 @@ impl Source {
         }
     }
 
+    /// The values in the files of these sources that were left out, one line each.
+    pub fn problems(sources: &[Arc<Self>]) -> Option<String> {
+        let lines: Vec<String> = sources
+            .iter()
+            .filter_map(|source| source.file()?.problems())
+            .collect();
+        (!lines.is_empty()).then(|| lines.join("\n"))
+    }
+
     /// The metrics of its connections.
     pub fn metrics(&self) -> Vec<Box<dyn Collector>> {
         match &self.kind {
@@ -184,7 +193,7 @@ impl Source {
             };
             let mut answer = match &self.kind {
                 Kind::Database(database) => database.ask(&key).await?,
-                Kind::File(people) => whole(people.get(&person.id)),
+                Kind::File(people) => people.get(&person.id),
                 Kind::Ldap(directory) => whole(directory.attributes_of(&person.id).await?),
             };
             answer.attributes = normalize(self.taken(answer.attributes));

@@ -13,7 +13,8 @@
 //! whoever edits the file knows whom a name means.
 //!
 //! A wrong entry affects only its own user, who cannot sign in; all other entries are in force. If the whole file
-//! cannot be read, the last good one stays in force. A name that is not in the file takes as long to refuse as one that
+//! cannot be read, the last good one stays in force; if it ends within an entry, the previous entries from there on do.
+//! A name that is not in the file takes as long to refuse as one that
 //! is. [`FileAuthenticator::leavers`] names the users who can no longer sign in, so that their sessions can be ended; while many
 //! are missing at once, the file counts as damaged, and nobody has left.
 
@@ -30,7 +31,6 @@ use castor_proto::ticket::Principal;
 use prometheus::core::Collector;
 use tokio::time::Instant;
 
-use super::attribute_list::Attributes;
 use super::costs::{Costs, NameKey};
 use super::entries::{self, Entry, Mistake};
 use super::password::{Cost, HashPool, StoredHash};
@@ -39,8 +39,8 @@ use super::{
     AccountDetails, Authenticator, BoxFuture, Credential, Identity, Rejection, Trace, Verdict,
 };
 use castor_config::Authn;
-use castor_config::SESSION_ATTRIBUTES_MAX;
 use castor_config::clock::Rng;
+use castor_config::files;
 use castor_config::text::{self, NotText};
 use roll::Roll;
 
@@ -59,8 +59,10 @@ const ID_MAX: usize = 200;
 #[error("{0}")]
 pub struct UsersError(pub String);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct User {
+    /// Orders the users as the file does.
+    position: usize,
     principal: Principal,
     identity: Identity,
     hash: Arc<StoredHash>,
@@ -98,7 +100,7 @@ impl Users {
     /// # Errors
     /// The first mistake, with its line and without any password hash.
     pub fn parse(text: &str, rng: &Rng) -> Result<Self, UsersError> {
-        let users = parse(text, rng).map_err(|mistake| UsersError(mistake.to_string()))?;
+        let users = parse(text, None, rng).map_err(|mistake| UsersError(mistake.to_string()))?;
         match users.mistakes.first() {
             Some(mistake) => Err(UsersError(mistake.to_string())),
             None => Ok(users),
@@ -119,6 +121,35 @@ impl Users {
             let name = self.spellings.meant(typed, ignore_case, is_written)?;
             self.by_name.get(&name)
         })
+    }
+
+    /// The users that a file has lost by ending within the entry at `line`: those who came after its last valid entry.
+    ///
+    /// *Security*: a user who is missing before that entry was removed on purpose, and is not among them.
+    fn behind_truncation(
+        &self,
+        read: &HashMap<String, User>,
+        spoilt: &HashMap<String, bool>,
+        line: usize,
+    ) -> Vec<User> {
+        let in_both = read
+            .iter()
+            .filter_map(|(name, user)| Some((user.position, self.by_name.get(name)?.position)));
+        let last = in_both.max().map_or(0, |(_, previous)| previous);
+        let ids: HashSet<&str> = read
+            .values()
+            .filter_map(|user| user.identity.id())
+            .collect();
+        let lost = self.by_name.iter().filter(|(name, user)| {
+            let is_renamed = user.identity.id().is_some_and(|id| ids.contains(id));
+            user.position > last && !read.contains_key(*name) && !is_renamed
+        });
+        let lost = lost.map(|(name, user)| User {
+            position: line + user.position - last,
+            disabled: user.disabled || spoilt.get(name) == Some(&true),
+            ..user.clone()
+        });
+        lost.collect()
     }
 
     /// The users whose sessions go on.
@@ -180,7 +211,7 @@ impl FileAuthenticator {
         key: NameKey,
         rng: Rng,
     ) -> Result<Self, UsersError> {
-        let users = Arc::new(load(&path, &rng)?);
+        let users = Arc::new(load(&path, None, &rng)?);
         Ok(Self {
             path,
             roll: Roll::new(&users),
@@ -247,7 +278,9 @@ impl FileAuthenticator {
     /// # Errors
     /// The mistakes in the file. All valid entries are in force; if there is none, the previous file stays in force.
     pub fn reload(&self) -> Result<usize, UsersError> {
-        let users = Arc::new(load(&self.path, &self.rng)?);
+        let users = load(&self.path, Some(&self.users.load_full()), &self.rng);
+        let refused = |error| UsersError(format!("{error}; the old content stays in force"));
+        let users = Arc::new(users.map_err(refused)?);
         self.users.store(Arc::clone(&users));
         self.roll.compare(&users);
         match self.problems() {
@@ -424,36 +457,23 @@ impl Authenticator for FileAuthenticator {
     }
 }
 
-fn load(path: &Path, rng: &Rng) -> Result<Users, UsersError> {
-    use std::io::Read as _;
-    let unreadable = |e: std::io::Error| {
-        UsersError(format!(
-            "{}: cannot read the users file: {e}",
-            path.display()
-        ))
-    };
-    let mut file = std::fs::File::open(path).map_err(unreadable)?;
-    warn_if_open_to_all(path, &file);
-    let mut bytes = Vec::new();
-    let read = file.by_ref().take(FILE_MAX + 1).read_to_end(&mut bytes);
-    read.map_err(unreadable)?;
+fn load(path: &Path, previous: Option<&Users>, rng: &Rng) -> Result<Users, UsersError> {
     let in_file = |says: String| UsersError(format!("{}: {says}", path.display()));
-    if bytes.len() as u64 > FILE_MAX {
-        return Err(in_file(format!(
-            "the users file is larger than {FILE_MAX} bytes"
-        )));
-    }
+    let bytes = files::read_whole(path, FILE_MAX);
+    let bytes = bytes.map_err(|error| in_file(format!("cannot read the users file: {error}")))?;
+    warn_if_open_to_all(path);
     let text = match text::decode(&bytes) {
         // Replaces letters in another encoding, so that only their own entries are wrong.
         Err(NotText::CodePage { .. }) => String::from_utf8_lossy(&bytes).into_owned(),
         other => other.map_err(|error| in_file(error.to_string()))?,
     };
-    parse(&text, rng).map_err(|mistake| in_file(mistake.to_string()))
+    drop(bytes);
+    parse(&text, previous, rng).map_err(|mistake| in_file(mistake.to_string()))
 }
 
-fn warn_if_open_to_all(path: &Path, file: &std::fs::File) {
+fn warn_if_open_to_all(path: &Path) {
     use std::os::unix::fs::PermissionsExt as _;
-    let open = file
+    let open = path
         .metadata()
         .is_ok_and(|m| m.permissions().mode() & 0o007 != 0);
     if open {
@@ -465,24 +485,55 @@ fn warn_if_open_to_all(path: &Path, file: &std::fs::File) {
 }
 
 /// Reads all valid entries; an error if there are only mistakes.
-fn parse(text: &str, rng: &Rng) -> Result<Users, Mistake> {
+fn parse(text: &str, previous: Option<&Users>, rng: &Rng) -> Result<Users, Mistake> {
     let entries = entries::read(text);
     let mut mistakes = entries.mistakes;
-    let mut spoilt: HashMap<String, bool> = HashMap::new();
-    spoilt.extend(
-        entries
-            .spoilt
-            .into_iter()
-            .map(|one| (one.name, one.disables)),
-    );
+    let spoilt = entries.spoilt.into_iter();
+    let mut spoilt: HashMap<String, bool> = spoilt.map(|one| (one.name, one.disables)).collect();
     if entries.good.is_empty() && spoilt.is_empty() && !mistakes.is_empty() {
         return Err(mistakes.remove(0));
     }
-    let mut by_name: HashMap<String, User> = HashMap::with_capacity(entries.good.len());
+    let mut by_name = collect_users(entries.good, &mut spoilt, &mut mistakes);
+    if let (Some(line), Some(previous)) = (entries.truncated_at, previous) {
+        let kept = previous.behind_truncation(&by_name, &spoilt, line);
+        if !kept.is_empty() {
+            let says = format!(
+                "the file ends within this entry; the old content stays in force from here on, for {} of the users",
+                kept.len()
+            );
+            mistakes.push(Mistake { line, says });
+        }
+        by_name.extend(
+            kept.into_iter()
+                .map(|user| (user.principal.id.clone(), user)),
+        );
+    }
     let mut costs: BTreeMap<Cost, u32> = BTreeMap::new();
+    for user in by_name.values() {
+        *costs.entry(user.hash.cost()).or_default() += 1;
+    }
+    mistakes.sort_by_key(|mistake| mistake.line);
+    Ok(Users {
+        spellings: Spellings::new(by_name.keys().map(String::as_str)),
+        by_name,
+        costs: Costs::new(costs, rng),
+        spoilt,
+        mistakes,
+        has_nameless: entries.has_nameless,
+        is_blank: text.trim().is_empty(),
+    })
+}
+
+/// The users of valid entries. The others are added to `spoilt` and `mistakes`.
+fn collect_users(
+    entries: Vec<Entry>,
+    spoilt: &mut HashMap<String, bool>,
+    mistakes: &mut Vec<Mistake>,
+) -> HashMap<String, User> {
+    let mut by_name: HashMap<String, User> = HashMap::with_capacity(entries.len());
     let mut ids = HashSet::new();
-    for mut entry in entries.good {
-        if entry.attributes.get("disabled") == Some(&toml::Value::Boolean(true)) {
+    for mut entry in entries {
+        if entry.has_misplaced_disabled {
             let says = "`disabled` is below [user.attributes]: move it above that line; the user is disabled in any case";
             mistakes.push(Mistake {
                 line: entry.line,
@@ -510,7 +561,6 @@ fn parse(text: &str, rng: &Rng) -> Result<Users, Mistake> {
                     first.disabled |= disabled;
                 }
                 None => {
-                    *costs.entry(user.hash.cost()).or_default() += 1;
                     by_name.insert(name, user);
                 }
             },
@@ -521,21 +571,12 @@ fn parse(text: &str, rng: &Rng) -> Result<Users, Mistake> {
         }
     }
     // A user may have two entries, and the one that cannot be read may disable them.
-    for (name, disables) in &spoilt {
+    for (name, disables) in &*spoilt {
         if let Some(user) = by_name.get_mut(name) {
             user.disabled |= disables;
         }
     }
-    mistakes.sort_by_key(|mistake| mistake.line);
-    Ok(Users {
-        spellings: Spellings::new(by_name.keys().map(String::as_str)),
-        by_name,
-        costs: Costs::new(costs, rng),
-        spoilt,
-        mistakes,
-        has_nameless: entries.has_nameless,
-        is_blank: text.trim().is_empty(),
-    })
+    by_name
 }
 
 fn user(entry: Entry) -> Result<User, Mistake> {
@@ -556,9 +597,11 @@ fn user(entry: Entry) -> Result<User, Mistake> {
     }
     let hash = StoredHash::parse(&entry.password)
         .map_err(|error| wrong(entry.password_line, format!("the password {error}")))?;
-    let attributes = attributes(entry.attributes)
+    let attributes = entry
+        .attributes
         .map_err(|says| wrong(entry.line, format!("the attributes of this user: {says}")))?;
     Ok(User {
+        position: entry.line,
         principal: Principal {
             id: name,
             attributes,
@@ -570,40 +613,6 @@ fn user(entry: Entry) -> Result<User, Mistake> {
         hash: Arc::new(hash),
         disabled: entry.disabled,
     })
-}
-
-/// The attributes of a user, as written in a file.
-pub(super) fn attributes(table: toml::map::Map<String, toml::Value>) -> Result<Attributes, String> {
-    let mut out = Vec::with_capacity(table.len());
-    let mut bytes = 0;
-    for (name, value) in table {
-        if name.is_empty() {
-            return Err("a name is empty".into());
-        }
-        let values = match value {
-            toml::Value::Array(items) => items.iter().map(scalar).collect::<Option<Vec<_>>>(),
-            one => scalar(&one).map(|text| vec![text]),
-        };
-        let values = values.ok_or_else(|| format!("{name} must be a text or a list of texts"))?;
-        bytes += name.len() + values.iter().map(String::len).sum::<usize>();
-        if bytes > SESSION_ATTRIBUTES_MAX {
-            return Err(format!("more than {SESSION_ATTRIBUTES_MAX} bytes"));
-        }
-        out.push((name, values));
-    }
-    Ok(out)
-}
-
-fn scalar(value: &toml::Value) -> Option<String> {
-    match value {
-        toml::Value::String(text) => Some(text.clone()),
-        toml::Value::Integer(number) => Some(number.to_string()),
-        toml::Value::Boolean(flag) => Some(flag.to_string()),
-        toml::Value::Float(_)
-        | toml::Value::Datetime(_)
-        | toml::Value::Array(_)
-        | toml::Value::Table(_) => None,
-    }
 }
 
 #[cfg(test)]

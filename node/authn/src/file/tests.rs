@@ -264,7 +264,7 @@ fn disabling_somebody_below_their_attributes_counts_and_is_told() {
     let text = format!(
         "[[user]]\nname = \"ada\"\npassword = \"{hashed}\"\n[user.attributes]\nmail = \"a@b\"\ndisabled = true\n"
     );
-    let users = parse(&text, &Rng::seeded(1)).unwrap();
+    let users = parse(&text, None, &Rng::seeded(1)).unwrap();
     assert!(users.by_name["ada"].disabled);
     assert!(users.mistakes[0].to_string().contains("move it above"));
 }
@@ -343,9 +343,11 @@ async fn while_many_are_missing_nobody_has_left_but_the_disabled() {
 
 #[tokio::test(start_paused = true)]
 async fn a_confirmation_counts_in_a_file_that_ends_in_the_middle_of_an_entry() {
-    let staff = Staff::new();
+    let mut staff = Staff::new();
     let cut = format!("{}[[user]]\nname = \"u", Staff::text(1..=5));
     assert!(staff.left(&cut).await.is_empty());
+    // A node that starts has no previous entries.
+    staff.restart();
     assert_eq!(staff.missing(), 7);
     staff.users.forget_missing();
     assert_eq!(staff.users.leavers().len(), 7);
@@ -390,4 +392,27 @@ async fn who_was_removed_while_the_node_was_stopped_has_left() {
     staff.restart();
     tokio::time::advance(REMOVED_AFTER).await;
     assert_eq!(staff.users.leavers(), ["u1".to_owned()].into());
+}
+
+#[tokio::test]
+async fn users_behind_a_truncation_can_still_log_in() {
+    for end in [
+        "[[us",
+        "[[user]]\nname = \"u6\"\n",
+        "[[user]]\nname = \"u6\"\npassword = \"$argon2",
+    ] {
+        let (_dir, users) = authenticator(&Staff::text(1..=12));
+        let text = format!("{}disabled = true\n{end}", Staff::text(2..=5));
+        std::fs::write(users.path(), text).unwrap();
+        for _ in 0..2 {
+            let error = users.reload().unwrap_err().to_string();
+            assert!(
+                error.contains("stays in force from here on, for 7 of"),
+                "{end}: {error}"
+            );
+            let can_log_in =
+                ["u1", "u2", "u5", "u6", "u12"].map(|name| users.person(name).is_some());
+            assert_eq!(can_log_in, [false, true, false, true, true], "{end}");
+        }
+    }
 }

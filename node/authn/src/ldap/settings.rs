@@ -6,12 +6,11 @@ use std::sync::Arc;
 use castor_ldap::{Account, Groups, Scope, SearchBase, filter};
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use zeroize::Zeroizing;
 
 use crate::spelling::alike;
 use castor_config as config;
+use castor_config::pem;
 use castor_config::source::read_bounded;
 
 /// Attributes with an id that a person keeps for life: those of Active Directory, FreeIPA, 389 Directory Server, eDirectory, and
@@ -92,20 +91,14 @@ pub(super) fn trust(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, String>
     let mut roots = RootCertStore::empty();
     match ca_file {
         Some(path) => {
-            let wrong = |says: String| {
-                let path = path.display();
-                format!("{path}: {says}; give a PEM file with certificates of authorities")
-            };
-            let found: Vec<CertificateDer<'static>> = CertificateDer::pem_file_iter(path)
-                .and_then(Iterator::collect)
-                .map_err(|error| wrong(error.to_string()))?;
-            if found.is_empty() {
-                return Err(wrong("holds no certificate".to_owned()));
-            }
-            for certificate in found {
-                roots
-                    .add(certificate)
-                    .map_err(|error| wrong(error.to_string()))?;
+            let wrong = |says: String| format!("{}: {says}", path.display());
+            let found = pem::read_certificates(path).map_err(|error| wrong(error.to_string()))?;
+            for (number, certificate) in (1..).zip(found) {
+                roots.add(certificate).map_err(|error| {
+                    wrong(format!(
+                        "certificate number {number} cannot be used: {error}; replace or remove it"
+                    ))
+                })?;
             }
         }
         None => {

@@ -3,7 +3,6 @@
 //! Promises: whatever cannot be taken is named, without its secret. Does not: change anything.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -214,12 +213,7 @@ fn files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// The devices in a file: one, a list, or those of a store.
 fn devices(path: &Path) -> anyhow::Result<Vec<Value>> {
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path)?;
-    file.take(FILE_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_MAX {
-        return Err(anyhow!("it is larger than {} MiB", FILE_MAX >> 20));
-    }
+    let bytes = castor_config::files::read_whole(path, FILE_MAX)?;
     if bytes.starts_with(b"PK") {
         return Err(anyhow!(
             "this is a ZIP file: unpack it, and name the folder"

@@ -1,5 +1,6 @@
 //! `cas.authn.oidc.core.claims-map.*` and `.user-defined-scopes.*`: the names of claims, which are keys with a list here.
 
+use castor_config::IgnoredClaim;
 use toml::Value;
 
 use super::directories::{Part, note};
@@ -27,7 +28,15 @@ pub(super) fn found(
             let part = match placeholders.resolve(&property.value) {
                 Err(why) => Part::Yours(why),
                 Ok(value) if value.trim().is_empty() => Part::Anyway("not set"),
+                Ok(value) if let Some(why) = find_ignored(key, name, &value) => {
+                    Part::Yours(why.to_string())
+                }
                 Ok(value) => {
+                    // The last line for a name takes precedence, as in Apereo CAS.
+                    let prefix = format!("{name}=");
+                    items.retain(|item: &Value| {
+                        !item.as_str().is_some_and(|item| item.starts_with(&prefix))
+                    });
                     let item = Value::String(format!("{name}={}", value.trim()));
                     items.push(item.clone());
                     Part::Set(key, item)
@@ -38,6 +47,11 @@ pub(super) fn found(
         (!items.is_empty()).then_some((key, Value::Array(items)))
     };
     LISTS.into_iter().filter_map(list).collect()
+}
+
+fn find_ignored(key: &str, claim: &str, value: &str) -> Option<IgnoredClaim> {
+    let attributes = value.split([',', ' ']).filter(|name| !name.is_empty());
+    IgnoredClaim::find(claim, attributes.count()).filter(|_| key == "oidc.claims")
 }
 
 /// What follows `part` in the name of a property below `cas.authn.oidc`, in square brackets or not.

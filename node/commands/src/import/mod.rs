@@ -21,7 +21,6 @@ mod upstream;
 mod values;
 mod yaml;
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -139,14 +138,8 @@ fn found(path: &Path) -> Result<Vec<Property>, Failure> {
 
 fn read(path: &Path) -> Result<String, Failure> {
     let shown = path.display();
-    let file = std::fs::File::open(path).with_context(|| format!("cannot read {shown}"))?;
-    let mut bytes = Vec::new();
-    file.take(FILE_MAX + 1)
-        .read_to_end(&mut bytes)
-        .with_context(|| format!("cannot read {shown}"))?;
-    if bytes.len() as u64 > FILE_MAX {
-        return Err(anyhow::anyhow!("{shown} is larger than 1 MiB").into());
-    }
+    let bytes = files::read_whole(path, FILE_MAX);
+    let bytes = bytes.with_context(|| format!("cannot read {shown}"))?;
     let text = properties::text_of(&bytes);
     if let (Ok(_), Err(NotText::CodePage { line })) = (&text, decode(&bytes)) {
         say(&format!(

@@ -112,7 +112,7 @@ pub(super) fn attribute(name: &str) -> Result<String, String> {
     }
 }
 
-fn read(path: &Path) -> anyhow::Result<String> {
+pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     let most = TEXT_MAX as u64 + 1;
     let mut bytes = Vec::new();
     if path == Path::new("-") {

@@ -9,14 +9,16 @@ use castor_saml::keys::Certificate;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+use super::NodeAndFormat;
 use super::add::{attribute, tell_what_is_missing};
-use super::{NodeAndFormat, read};
 use crate::client::{Client, read_answer};
 use crate::documents::{self, SERVICES, Sent};
 use crate::table::harmless;
 use crate::{Done, print, print_json, say};
 use castor_api::documents::{Change, Changed};
 use castor_config::clock::{Clock, Rng};
+use castor_config::source::read_bounded;
+use castor_config::{pem, text};
 use castor_services::definition::{FEDERATION_POLICY, whole};
 use castor_services::{json as source, uploaded};
 
@@ -159,13 +161,16 @@ fn location(args: &AddArgs) -> String {
 
 /// The absolute path of the file, and its certificates.
 fn signers(file: &Path) -> anyhow::Result<(PathBuf, Vec<Certificate>)> {
-    let all = Certificate::read_all(&read(file)?);
-    let all = all.map_err(|error| {
-        anyhow!(
-            "{}: {error}; take the PEM file of the federation",
-            file.display()
-        )
-    })?;
+    let name = || file.display().to_string();
+    let text = pem::read_certificate_text(file).with_context(name)?;
+    let all = Certificate::read_all(&text).with_context(name)?;
+    let unused = text.matches("-----BEGIN").count().saturating_sub(all.len());
+    if unused > 0 {
+        say(&format!(
+            "{}: {unused} of the certificates cannot verify metadata: the key is neither RSA with 2048 to 8192 bits nor EC P-256",
+            name()
+        ));
+    }
     Ok((std::path::absolute(file)?, all))
 }
 
@@ -234,7 +239,7 @@ fn provider(before: Option<&Value>, args: &AddArgs) -> anyhow::Result<Value> {
     });
     let generator = &mut provider[GENERATOR];
     if let Some(file) = &args.salt_file {
-        generator["salt"] = json!(salt(&read(file)?).with_context(|| file.display().to_string())?);
+        generator["salt"] = json!(read_salt(file).with_context(|| file.display().to_string())?);
     }
     for (key, value) in [
         ("attribute", &args.id_attribute),
@@ -247,12 +252,20 @@ fn provider(before: Option<&Value>, args: &AddArgs) -> anyhow::Result<Value> {
     Ok(provider)
 }
 
-/// Blanks belong to a salt, but the end of the line does not.
-fn salt(text: &str) -> anyhow::Result<&str> {
+/// Blanks within a salt belong to it; a byte-order mark and the end of the line do not.
+fn read_salt(file: &Path) -> anyhow::Result<String> {
+    let text = zeroize::Zeroizing::new(read_bounded(file)?);
     let salt = text.trim_end_matches(['\n', '\r']);
     if salt.contains('\n') || salt.contains("idp.persistentId") {
         bail!(
             "write nothing but the salt into this file: what stands behind the = of idp.persistentId.salt"
+        );
+    }
+    if let Some(hidden) = text::find_invisible(salt) {
+        bail!(
+            "the salt has the blank or invisible character U+{:04X}, which changes all identifiers: remove it. If the old \
+             server did use it, write the salt into the definition with castor services put",
+            u32::from(hidden)
         );
     }
     if salt.len() < 16 {
@@ -260,7 +273,7 @@ fn salt(text: &str) -> anyhow::Result<&str> {
             "a salt has at least 16 characters, or services could find out who is behind a pseudonym"
         );
     }
-    Ok(salt)
+    Ok(salt.to_owned())
 }
 
 fn tell_of_identifiers(before: Option<&Value>, now: &Value, args: &AddArgs) {
@@ -291,5 +304,34 @@ fn tell_of_scopes(client: &Client) {
         say(
             "identifiers and affiliations need your domain. Unless the nodes' files have it: castor settings set saml.scopes DOMAIN",
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(bytes: &[u8]) -> anyhow::Result<String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), bytes).unwrap();
+        read_salt(file.path())
+    }
+
+    #[test]
+    fn invisible_parts_of_a_salt_file_are_dropped_or_named() {
+        let salt = "Kq7-vb2_Hn9xTz4Lm0Rw";
+        let saved = format!("\u{feff}{salt}\r\n");
+        let wide: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read(saved.as_bytes()).unwrap(), salt);
+        assert_eq!(read(&wide).unwrap(), salt);
+        assert_eq!(read(b"a salt with blanks\n").unwrap(), "a salt with blanks");
+        for (text, says) in [
+            (format!("{salt} \r\n"), "U+0020"),
+            (format!("\t{salt}"), "U+0009"),
+            (format!("a\u{200b}{salt}"), "U+200B"),
+        ] {
+            let error = read(text.as_bytes()).unwrap_err().to_string();
+            assert!(error.contains(says) && !error.contains(salt), "{error}");
+        }
     }
 }

@@ -1,7 +1,6 @@
 //! `castor saml import-ids`: takes over the persistent names that a Shibboleth identity provider has stored in its database.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
@@ -11,14 +10,14 @@ use serde_json::json;
 use super::NodeAndFormat;
 use super::looked_up::LookedUp;
 use super::owners::Unclear;
-use super::shibpid::{Entry, entries};
+use super::shibpid::{Entry, entries, is_damaged};
 use crate::client::{Client, read_answer};
 use crate::table::harmless;
 use crate::{Done, print, print_json, say};
 use castor_api::saml::Imported;
 use castor_authn::spelling::folded;
 use castor_cluster::documents::name_ids::{KnownName, Wish, place};
-use castor_config::text::decode;
+use castor_config::source::read_up_to;
 use castor_config::words::count_of;
 
 /// Largest file that is read: about a million rows.
@@ -142,16 +141,12 @@ pub(super) fn run(args: &ImportIdsArgs) -> Done {
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {
-    let mut bytes = Vec::new();
-    let file = std::fs::File::open(path)?;
-    file.take(FILE_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_MAX {
-        bail!(
-            "it is larger than {} MiB: export some applications at a time",
-            FILE_MAX >> 20
-        );
-    }
-    Ok(decode(&bytes)?)
+    read_up_to(path, FILE_MAX).map_err(|error| match error.kind() {
+        std::io::ErrorKind::FileTooLarge => {
+            anyhow!("it is {error}: export some applications at a time")
+        }
+        _ => error.into(),
+    })
 }
 
 fn known(entry: &Entry) -> KnownName {
@@ -161,6 +156,19 @@ fn known(entry: &Entry) -> KnownName {
         name: Some(entry.name.clone()),
         ..KnownName::default()
     }
+}
+
+/// Stops the import at a row that does not say whose id is in force. Without the row, an older id could be used.
+fn check_order(entry: &Entry, line: usize) -> anyhow::Result<()> {
+    if entry.local_id.is_empty() || !is_date(&entry.created) {
+        bail!("line {line} needs a localId, and a creationDate such as 2026-01-31 10:00:00");
+    }
+    if entry.is_deactivation_unclear {
+        bail!(
+            "line {line}: the deactivationDate must be empty, NULL, or the date when the id was deactivated"
+        );
+    }
+    Ok(())
 }
 
 /// Whether dates of this form can be sorted as text. Databases write none as zeros, which is the oldest.
@@ -179,7 +187,7 @@ impl Found {
         let mut found = Self::default();
         let mut rows = Vec::new();
         for (line, entry) in entries(text)? {
-            let entry = match entry {
+            let mut entry = match entry {
                 Ok(entry) => entry,
                 Err(why) => {
                     found.refused.push(format!("line {line}: {why}"));
@@ -190,13 +198,12 @@ impl Found {
             if own.is_some() && issuer.is_some() && own != issuer {
                 continue;
             }
-            // Without this row, an older one of somebody else could count.
-            if entry.local_id.is_empty() || !is_date(&entry.created) {
-                bail!(
-                    "line {line} needs a localId, and a creationDate such as 2026-01-31 10:00:00"
-                );
-            }
-            if let Err(why) = known(&entry).check() {
+            check_order(&entry, line)?;
+            if is_damaged(&entry.name) {
+                let why = "a spreadsheet or an editor has changed the persistentId: use the file as it was exported";
+                found.refused.push(format!("line {line}: {why}"));
+                entry.name.clear();
+            } else if let Err(why) = known(&entry).check() {
                 found.refused.push(format!("line {line}: {why}"));
             }
             found.issuers.extend(entry.issuer.clone());
@@ -425,5 +432,39 @@ mod tests {
         });
         assert_eq!(places.count(), 256);
         assert!(requests.len() < 5 && requests.iter().all(|names| names.len() <= NAMES_AT_ONCE));
+    }
+
+    #[test]
+    fn only_a_date_deactivates_an_id() {
+        let table =
+            |end: &str| format!("idp,wiki,Xk3+9a=,ada,4711,(null),2019-03-04 10:00:00,{end}\n");
+        for (end, id) in [
+            ("(null)", Some("Xk3+9a=")),
+            ("None", Some("Xk3+9a=")),
+            ("2020-01-31", None),
+            ("31.1.2020 10:00", None),
+            ("31-JAN-20", None),
+        ] {
+            assert_eq!(
+                ids(&read(&table(end))),
+                BTreeSet::from([("wiki", "ada", id)]),
+                "{end}"
+            );
+        }
+        for end in ["no", "0", "########", "00.00.0000", "1970-01-01 00:00:00"] {
+            let error = Found::read(&table(end), None, Wish::Take).unwrap_err();
+            assert!(
+                error.to_string().contains("deactivationDate"),
+                "{end}: {error}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_placeholder_never_becomes_an_id() {
+        for id in ["(null)", "#NAME?", "=+Xk3", "1.23E+27", "Xk\u{200b}3"] {
+            let found = read(&format!("idp,wiki,{id},ada,4711,,2019-03-04,\n"));
+            assert_eq!((ids(&found).len(), found.refused.len()), (0, 1), "{id}");
+        }
     }
 }

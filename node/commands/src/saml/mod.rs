@@ -139,7 +139,7 @@ pub(super) fn run(args: &SamlArgs) -> Done {
             key,
             certificate,
             asked,
-        }) => add(asked, &read(key)?, &read(certificate)?).map(drop),
+        }) => add(asked, &read_pem(key)?, &read_pem(certificate)?).map(drop),
         SamlCommand::Keys(KeysCommand::Activate { id, asked }) => {
             change(asked, "activate", id, "all nodes sign with the key")
         }
@@ -149,10 +149,8 @@ pub(super) fn run(args: &SamlArgs) -> Done {
     }
 }
 
-fn read(path: &Path) -> anyhow::Result<Zeroizing<String>> {
-    let text = std::fs::read_to_string(path);
-    text.map(Zeroizing::new)
-        .with_context(|| path.display().to_string())
+fn read_pem(path: &Path) -> anyhow::Result<Zeroizing<String>> {
+    castor_config::pem::read_text(path).with_context(|| path.display().to_string())
 }
 
 /// A new key, and a certificate for it that only carries the key: applications compare it with the metadata.
@@ -227,8 +225,9 @@ fn import(folder: &Path, asked: &NodeAndFormat) -> Done {
     let certificate = certificate.ok_or_else(|| missing("idp-signing.crt"))?;
     let is_shibboleth = folder.join("credentials").is_dir();
     let metadata = find("metadata", "idp-metadata.xml");
-    let text = metadata.map(|path| read(&path)).transpose()?;
-    let ids = add(asked, &read(&key)?, &read(&certificate)?)?;
+    let read = |path: PathBuf| add::read(&path).with_context(|| path.display().to_string());
+    let text = metadata.map(read).transpose()?;
+    let ids = add(asked, &read_pem(&key)?, &read_pem(&certificate)?)?;
     let known = Client::new(&asked.node)?.get("/admin/v1/saml")?;
     for Key { id, state, .. } in read_answer::<Report>(&known)?.keys {
         if ids.contains(&id) && state != KeyState::Active {
@@ -237,7 +236,7 @@ fn import(folder: &Path, asked: &NodeAndFormat) -> Done {
             ));
         }
     }
-    let text = text.map(|text| text.to_string()).unwrap_or_default();
+    let text = text.unwrap_or_default();
     match castor_saml::metadata::entity_id(&text) {
         Some(id) => say(&format!(
             "applications know the entity id {id}, so run: castor settings set saml.entity_id {id}"

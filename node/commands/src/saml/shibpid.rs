@@ -1,9 +1,9 @@
 //! Reads the table `shibpid` of a Shibboleth identity provider as MySQL, PostgreSQL and spreadsheets write it.
 
-use std::iter::Peekable;
-use std::str::Chars;
-
 use anyhow::bail;
+use zeroize::Zeroizing;
+
+use crate::csv_rows::{self, Row};
 
 /// The columns, in the order of a table without their names.
 const COLUMNS: [&str; 8] = [
@@ -18,7 +18,16 @@ const COLUMNS: [&str; 8] = [
 ];
 /// Without the others nobody can tell whose an id is, and whether it still counts.
 const NOT_NEEDED: [&str; 2] = ["localEntity", "peerProvidedId"];
-const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+/// What programs write for a missing date, besides a spelling of NULL.
+const NO_DATE: [&str; 6] = ["none", "nil", "n/a", "nan", "nat", "-"];
+/// Dates that programs write in place of NULL, but that a database could also hold.
+const PLACEHOLDER_DATES: [&str; 5] = [
+    "0001-01-01",
+    "1899-12-3",
+    "1900-01-01",
+    "1970-01-01",
+    "9999-",
+];
 
 /// A row.
 #[derive(Debug, PartialEq, Eq)]
@@ -33,6 +42,8 @@ pub(super) struct Entry {
     /// When it gave out the name, in a form that can be sorted; empty if that is not known.
     pub(super) created: String,
     pub(super) is_deactivated: bool,
+    /// The deactivationDate is neither a date nor NULL.
+    pub(super) is_deactivation_unclear: bool,
     /// Whether the application wanted another name.
     pub(super) is_peer_provided: bool,
 }
@@ -44,24 +55,11 @@ pub(super) struct Entry {
 pub(super) fn entries(
     text: &str,
 ) -> anyhow::Result<impl Iterator<Item = (usize, Result<Entry, String>)>> {
-    let first = text.lines().next().unwrap_or_default();
-    let separator = SEPARATORS
-        .into_iter()
-        .max_by_key(|separator| first.matches(*separator).count());
-    let mut rows = Rows {
-        rest: text.chars().peekable(),
-        separator: separator.unwrap_or(','),
-        line: 1,
-    };
-    let head = Rows {
-        rest: rows.rest.clone(),
-        ..rows
-    }
-    .next();
-    let head = head.map(|(_, head)| head).unwrap_or_default();
+    let mut rows = csv_rows::read(text)?.peekable();
+    let head = rows.peek().map(|row| row.cells.clone()).unwrap_or_default();
     let place = |column: &str| {
-        let is_column = |name: &String| name.trim().eq_ignore_ascii_case(column);
-        head.iter().position(is_column)
+        head.iter()
+            .position(|name| name.eq_ignore_ascii_case(column))
     };
     let mut places = COLUMNS.map(place);
     if places.iter().any(Option::is_some) {
@@ -86,27 +84,21 @@ pub(super) fn entries(
         );
     }
     let width = head.len();
-    Ok(rows
-        .filter(|(_, row)| row.iter().any(|field| !field.is_empty()))
-        .map(move |(line, row)| {
-            let entry = match row.len() == width {
-                true => Ok(entry(&row, places)),
-                false => Err(format!(
-                    "it has {} columns, and the first line has {width}",
-                    row.len()
-                )),
-            };
-            (line, entry)
-        }))
+    Ok(rows.map(move |Row { line, cells: row }| {
+        let entry = match row.len() == width {
+            true => Ok(entry(&row, places)),
+            false => Err(format!(
+                "it has {} columns, and the first line has {width}",
+                row.len()
+            )),
+        };
+        (line, entry)
+    }))
 }
 
-fn entry(row: &[String], places: [Option<usize>; 8]) -> Entry {
-    let field = |place: Option<usize>| {
-        let field = row.get(place?)?.trim();
-        // MySQL writes a backslash twice, and some versions have a date of zeros in place of none.
-        let is_null = matches!(field, "" | "\\N" | "NULL") || field.starts_with("0000-00-00");
-        (!is_null).then(|| field.replace("\\\\", "\\"))
-    };
+fn entry(row: &[Zeroizing<String>], places: [Option<usize>; 8]) -> Entry {
+    // MySQL writes a backslash twice.
+    let cells = places.map(|place| Some(row.get(place?)?.replace("\\\\", "\\")));
     let [
         issuer,
         application,
@@ -116,50 +108,57 @@ fn entry(row: &[String], places: [Option<usize>; 8]) -> Entry {
         peer,
         created,
         end,
-    ] = places.map(field);
+    ] = cells;
+    let value = |cell: Option<String>| cell.filter(|cell| !is_null(cell));
+    // A user can be called Null.
+    let user = |cell: Option<String>| {
+        cell.filter(|cell| !is_null(cell) || ["null", "Null"].contains(&cell.as_str()))
+    };
+    let end = value(end).filter(|end| !NO_DATE.contains(&end.to_lowercase().as_str()));
     Entry {
-        issuer,
-        application: application.unwrap_or_default(),
-        person: person.unwrap_or_default(),
-        name: name.unwrap_or_default(),
-        local_id: local_id.unwrap_or_default(),
-        created: created.unwrap_or_default(),
-        is_deactivated: end.is_some(),
-        is_peer_provided: peer.is_some(),
+        issuer: value(issuer),
+        application: value(application).unwrap_or_default(),
+        person: user(person).unwrap_or_default(),
+        name: value(name).unwrap_or_default(),
+        local_id: user(local_id).unwrap_or_default(),
+        created: value(created).unwrap_or_default(),
+        is_deactivated: end.as_deref().is_some_and(is_date),
+        is_deactivation_unclear: end.is_some_and(|end| !is_date(&end)),
+        is_peer_provided: value(peer).is_some(),
     }
 }
 
-/// The rows of a text, with the line where each begins.
-struct Rows<'a> {
-    rest: Peekable<Chars<'a>>,
-    separator: char,
-    line: usize,
+fn is_null(cell: &str) -> bool {
+    let word = cell.trim_matches(['(', ')', '<', '>', '[', ']', '{', '}']);
+    // Some versions of MySQL have a date of zeros.
+    matches!(cell, "" | "\\N")
+        || word.eq_ignore_ascii_case("null")
+        || cell.starts_with("0000-00-00")
 }
 
-impl Iterator for Rows<'_> {
-    type Item = (usize, Vec<String>);
+/// Whether a cell is a date in the order of any country, perhaps with the name of the month.
+fn is_date(cell: &str) -> bool {
+    let parts = cell
+        .split(|c: char| !c.is_alphanumeric())
+        .filter(|part| !part.is_empty());
+    let numbers = parts
+        .clone()
+        .filter(|part| part.parse::<u32>().is_ok_and(|number| number > 0));
+    parts.count() >= 3
+        && numbers.count() >= 2
+        && !PLACEHOLDER_DATES.iter().any(|date| cell.starts_with(date))
+}
 
-    fn next(&mut self) -> Option<Self::Item> {
-        self.rest.peek()?;
-        let line = self.line;
-        let (mut row, mut field, mut is_quoted) = (Vec::new(), String::new(), false);
-        while let Some(letter) = self.rest.next() {
-            self.line += usize::from(letter == '\n');
-            match letter {
-                // Two quotes stand for one.
-                '"' if is_quoted && self.rest.next_if_eq(&'"').is_some() => field.push('"'),
-                '"' if is_quoted => is_quoted = false,
-                _ if is_quoted => field.push(letter),
-                '"' if field.is_empty() => is_quoted = true,
-                '\n' => break,
-                '\r' => {}
-                _ if letter == self.separator => row.push(std::mem::take(&mut field)),
-                _ => field.push(letter),
-            }
-        }
-        row.push(field);
-        Some((line, row))
-    }
+/// Whether a spreadsheet or an editor has changed an id. Spreadsheets take one that begins with `+` for a formula.
+pub(super) fn is_damaged(id: &str) -> bool {
+    let is_error =
+        id.starts_with('#') && (id.ends_with(['?', '!']) || id == "#N/A") || id.starts_with("Err:");
+    let is_rounded =
+        id.contains("E+") && id.contains(['.', ',']) && id.replace(',', ".").parse::<f64>().is_ok();
+    is_error
+        || is_rounded
+        || id.starts_with(['=', '\'', '"'])
+        || castor_config::text::find_invisible(id).is_some()
 }
 
 #[cfg(test)]
@@ -182,6 +181,7 @@ mod tests {
             local_id: "1".to_owned(),
             created: "2020-01-01 00:00:00".to_owned(),
             is_deactivated: false,
+            is_deactivation_unclear: false,
             is_peer_provided: false,
         };
         let quoted =
@@ -193,6 +193,11 @@ mod tests {
             (head.to_lowercase() + quoted, 2),
             (quoted.replace("\\N", "\"0000-00-00 00:00:00\""), 1),
             (format!("{head}{plain}").replace(',', ";"), 2),
+            (format!("sep=;\r\n{head}{plain}").replace(',', ";"), 3),
+            (quoted.replace("\\N", "(null)"), 1),
+            (quoted.replace("\\N", "<null>"), 1),
+            (quoted.replace("\\N", "[NULL]"), 1),
+            (quoted.replace("\\N", "null"), 1),
             (plain.replace(",,", ",NULL,").replace(",\n", ",NULL\n").replace(',', "\t"), 1),
             (
                 "principalName|peerEntity|persistentId|localEntity|creationDate|deactivationDate|localId\n\
@@ -235,6 +240,6 @@ mod tests {
             Err("it has 2 columns, and the first line has 6".to_owned())
         );
         assert!(short[1].1.is_ok());
-        assert_eq!(read("1,2,3,4,5,6,7,8\n\"").len(), 1);
+        assert!(entries("1,2,3,4,5,6,7,8\n\"").is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! `castor services put|get|delete|history|restore|import|export`: the definitions that the cluster keeps itself.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
@@ -131,8 +131,9 @@ pub(super) fn put(args: &PutArgs) -> Done {
 /// Reads a definition as a node does.
 fn one(path: &Path) -> anyhow::Result<(i64, String)> {
     if path == Path::new("-") {
-        let mut text = String::new();
-        std::io::Read::read_to_string(&mut std::io::stdin().lock(), &mut text)?;
+        let bytes = files::read_stream(std::io::stdin().lock(), source::TEXT_MAX as u64);
+        let text = castor_config::text::decode(&bytes.context("standard input")?)
+            .context("standard input")?;
         let parsed = source::parse(&text).map_err(|error| anyhow!("standard input: {error}"))?;
         let id = Outline::of(&parsed)
             .id
@@ -174,11 +175,12 @@ fn plan(
     least: usize,
 ) -> anyhow::Result<(Vec<Planned>, Vec<String>)> {
     let stored = documents::all(client, SERVICES)?;
+    let stored: HashMap<&str, _> = stored.iter().map(|one| (one.key.as_str(), one)).collect();
     let (mut planned, mut lost) = (Vec::new(), Vec::new());
     for (id, text) in definitions {
         let (text, seen) = unmarked(&text);
         let key = id.to_string();
-        let stored = stored.iter().find(|one| one.key == key);
+        let stored = stored.get(key.as_str());
         let one = Planned {
             kind: SERVICE.to_owned(),
             before: stored.and_then(|one| one.content.clone()),

@@ -27,7 +27,7 @@ pub(super) const EMPTY: &str = "# Settings that all nodes get beyond the plan, s
     # Files that they name lie in files/: files/ldap-password becomes /etc/castor/ldap-password.\n";
 const FORMAT: &str = "castor-setup-v1";
 /// Most bytes of all files together.
-const BYTES_MAX: u64 = 128 << 20;
+pub(super) const BYTES_MAX: u64 = 128 << 20;
 /// Each node has its own, or the setup knows them.
 const OWN: [&str; 15] = [
     "node.name",
@@ -202,7 +202,8 @@ fn encoded(path: &Path, room: &mut u64) -> anyhow::Result<String> {
 }
 
 fn text(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+    castor_config::source::read_up_to(path, BYTES_MAX)
+        .with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// The existing files and folders that settings name outside `folder`.

@@ -116,11 +116,14 @@ pub(super) fn run(args: &SetupArgs) -> Done {
 /// Reads what a node gave out; `-` is standard input.
 fn given(from: &Path) -> anyhow::Result<Common> {
     let shown = from.display();
-    let text = match from == Path::new("-") {
-        true => std::io::read_to_string(std::io::stdin()),
-        false => std::fs::read_to_string(from),
+    // The files in it are in base64.
+    let bytes_max = 2 * common::BYTES_MAX;
+    let bytes = match from == Path::new("-") {
+        true => files::read_stream(std::io::stdin(), bytes_max),
+        false => files::read_whole(from, bytes_max),
     };
-    let text = Zeroizing::new(text.with_context(|| format!("cannot read {shown}"))?);
+    let bytes = Zeroizing::new(bytes.with_context(|| format!("cannot read {shown}"))?);
+    let text = Zeroizing::new(config::text::decode(&bytes).with_context(|| shown.to_string())?);
     serde_json::from_str(&text)
         .with_context(|| format!("{shown}: not what `castor setup export` prints"))
 }

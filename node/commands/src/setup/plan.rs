@@ -46,7 +46,7 @@ impl Plan {
     /// Every mistake, one line each.
     pub(super) fn read(file: &Path, now_ms: u64) -> Result<Self, String> {
         let shown = file.display();
-        let text = std::fs::read_to_string(file).map_err(|error| {
+        let text = castor_config::source::read_bounded(file).map_err(|error| {
             format!("{shown}: cannot be read: {error}; `castor setup plan > {shown}` makes one")
         })?;
         let table: Table = toml::from_str(&text).map_err(|error| {

@@ -10,12 +10,12 @@ use anyhow::{Context as _, bail};
 use castor_proto::ids::NodeName;
 use castor_proto::seal::keyring::{ClusterKey, KeyId, KeyRing};
 use castor_replication::driver::pki::{Authority, Pem, PkiError};
-use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 use zeroize::Zeroizing;
 
 use castor_config::clock::Rng;
 use castor_config::files::{self, PRIVATE, PUBLIC};
+use castor_config::pem;
 
 /// Days that an authority is valid.
 pub const AUTHORITY_DAYS: u64 = 3_650;
@@ -73,7 +73,7 @@ impl Term {
     /// Whether the certificate lasts long enough and its key is there.
     fn holds(self, identity: &Identity) -> bool {
         let expires = || {
-            let der = CertificateDer::from_pem_file(&identity.certificate).ok()?;
+            let der = read_leaf(&identity.certificate)?;
             let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
             u64::try_from(parsed.validity().not_after.timestamp()).ok()
         };
@@ -116,9 +116,11 @@ pub fn authority(
 }
 
 fn text(path: &Path) -> anyhow::Result<Zeroizing<String>> {
-    std::fs::read_to_string(path)
-        .map(Zeroizing::new)
-        .with_context(|| format!("cannot read {}", path.display()))
+    pem::read_text(path).with_context(|| path.display().to_string())
+}
+
+fn read_leaf(path: &Path) -> Option<CertificateDer<'static>> {
+    pem::read_certificates(path).ok()?.into_iter().next()
 }
 
 /// A key ring with one key, as a file has it.
@@ -206,8 +208,9 @@ fn is_foreign(certificate: &Path, authority: &Authority) -> bool {
         let raw = |name: &x509_parser::x509::X509Name<'_>| name.as_raw().to_vec();
         Some((raw(parsed.issuer()), raw(parsed.subject())))
     };
-    let found = CertificateDer::from_pem_file(certificate).ok();
-    let own = CertificateDer::from_pem_slice(authority.certificate_pem().as_bytes()).ok();
+    let found = read_leaf(certificate);
+    let own = pem::Pem::parse(authority.certificate_pem()).and_then(|pem| pem.certificates());
+    let own = own.unwrap_or_default().into_iter().next();
     match (found.and_then(names), own.and_then(names)) {
         (Some((issuer, _)), Some((_, subject))) => issuer != subject,
         _ => false,
@@ -216,7 +219,7 @@ fn is_foreign(certificate: &Path, authority: &Authority) -> bool {
 
 /// Whether the certificate is one for `host`.
 pub(super) fn names(certificate: &Path, host: &str) -> bool {
-    let Ok(der) = CertificateDer::from_pem_file(certificate) else {
+    let Some(der) = read_leaf(certificate) else {
         return false;
     };
     let Ok(server) = rustls::server::ParsedCertificate::try_from(&der) else {

@@ -388,7 +388,10 @@ impl Folder<'_> {
             ("front.key", &front.key),
             ("http-ca.pem", &self.authority().join("http-ca.pem")),
         ] {
-            archive.file(&format!("tls/{name}"), &read(path)?)?;
+            // nginx reads only strict PEM.
+            let text =
+                castor_config::pem::read_text(path).with_context(|| path.display().to_string())?;
+            archive.file(&format!("tls/{name}"), text.as_bytes())?;
         }
         Ok(archive.finish())
     }
@@ -411,7 +414,8 @@ impl Folder<'_> {
 }
 
 fn read(path: &Path) -> anyhow::Result<Zeroizing<Vec<u8>>> {
-    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let bytes = files::read_whole(path, common::BYTES_MAX)
+        .with_context(|| format!("cannot read {}", path.display()))?;
     Ok(Zeroizing::new(bytes))
 }
 

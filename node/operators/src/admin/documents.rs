@@ -24,6 +24,9 @@ use castor_services::twins::{self, Single};
 /// Most documents of one request.
 const CHANGES_MAX: usize = 10_000;
 
+/// For more new definitions, searching every stored text for each takes longer than parsing it once.
+const FEW_CHANGES: usize = 16;
+
 /// The kind that a path names.
 fn kind_of(name: &str) -> Option<&'static str> {
     match name {
@@ -124,8 +127,11 @@ impl Admin {
             .of_kind(SERVICE)
             .cloned()
             .collect();
+        let may_be_twin =
+            |text: &str| wanted.len() > FEW_CHANGES || wanted.iter().any(|one| one.may_be_in(text));
         let stored = stored
             .iter()
+            .filter(|one| one.content().is_some_and(may_be_twin))
             .filter_map(|one| read(one.id(), one.content()));
         let snapshot = self.services.snapshot();
         let files = snapshot

@@ -18,7 +18,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use super::Admin;
 use super::api::refusal;
 use castor_api::federation::{Copies, CopyQuery, FederationCopy, OwnMetadata};
-use castor_config::{clock, source};
+use castor_config::{clock, pem};
 use castor_metadata::query_url;
 use castor_ops::outbound::{Outbound, OutboundRequest, Patience, Purpose, Reach, Target};
 use castor_saml_idp::Saml;
@@ -146,7 +146,7 @@ impl Admin {
                 };
                 let signers = metadata.signature.as_ref().map(|signature| {
                     let path = &signature.certificate;
-                    let text = source::read_bounded(path);
+                    let text = pem::read_certificate_text(path);
                     text.map_err(|error| format!("{}: {error}", path.display()))
                 });
                 let url = url.clone();

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls_pki_types::ServerName;
 use serde_json::Value;
 
 use super::line::head;
 use super::sink::of_network;
 use crate::outbound::authorities;
+use castor_config::pem;
 use castor_config::types::HostPort;
 
 /// Time to connect to one address, and for each step of the handshake.
@@ -106,10 +106,9 @@ fn settings(config: &castor_config::Audit) -> io::Result<ClientConfig> {
     let wrong = |name: &str, path: &Path, says: String| {
         io::Error::other(format!("audit.{name}: {}: {says}", path.display()))
     };
-    let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
-    let chain: Vec<CertificateDer<'static>> =
-        chain.map_err(|error| wrong("certificate", certificate, error.to_string()))?;
-    let secret = PrivateKeyDer::from_pem_file(key);
+    let chain = pem::read_certificates(certificate);
+    let chain = chain.map_err(|error| wrong("certificate", certificate, error.to_string()))?;
+    let secret = pem::read_private_key(key);
     let secret = secret.map_err(|error| wrong("key", key, error.to_string()))?;
     let own = builder.with_client_auth_cert(chain, secret);
     own.map_err(|error| wrong("certificate", certificate, error.to_string()))

@@ -11,9 +11,8 @@ use castor_config::source::read_bounded;
 use http::HeaderValue;
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use zeroize::Zeroizing;
+use castor_config::pem;
 
 /// The trusted authorities; cheap to clone.
 #[derive(Clone)]
@@ -126,22 +125,14 @@ pub fn authorities(ca_file: Option<&Path>) -> Result<RootCertStore, TrustError> 
 }
 
 fn add_file(roots: &mut RootCertStore, path: &Path) -> Result<(), TrustError> {
-    let wrong = |says: String| {
-        let path = path.display();
-        TrustError::of_ca_file(format!(
-            "{path}: {says}; give a PEM file with certificates of authorities"
-        ))
-    };
-    let certificates: Vec<CertificateDer<'static>> = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect)
-        .map_err(|error| wrong(format!("cannot be read: {error}")))?;
-    if certificates.is_empty() {
-        return Err(wrong("holds no certificate".to_owned()));
-    }
-    for certificate in certificates {
-        roots
-            .add(certificate)
-            .map_err(|error| wrong(format!("a certificate in it cannot be used: {error}")))?;
+    let wrong = |says: String| TrustError::of_ca_file(format!("{}: {says}", path.display()));
+    let certificates = pem::read_certificates(path).map_err(|error| wrong(error.to_string()))?;
+    for (number, certificate) in (1..).zip(certificates) {
+        roots.add(certificate).map_err(|error| {
+            wrong(format!(
+                "certificate number {number} cannot be used: {error}; replace or remove it"
+            ))
+        })?;
     }
     Ok(())
 }

@@ -7,11 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use castor_config::pem;
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls::sign::CertifiedKey;
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
@@ -52,21 +52,13 @@ pub fn load(certificate: &Path, key: &Path, now_ms: u64) -> Result<Identity, Tls
     let bad_certificate = |says: String| TlsError::Certificate(format!("{shown}: {says}"));
     let bad_key = |says: String| TlsError::Key(format!("{}: {says}", key.display()));
 
-    let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_file_iter(certificate)
-        .and_then(Iterator::collect)
-        .map_err(|error| bad_certificate(format!("{}; give a PEM file", pem_says(&error))))?;
-    let Some(leaf) = chain.first() else {
-        return Err(bad_certificate(
-            "holds no certificate; give a PEM file with the certificate and its chain".to_owned(),
-        ));
-    };
+    let chain =
+        pem::read_certificates(certificate).map_err(|error| bad_certificate(error.to_string()))?;
+    let leaf = chain
+        .first()
+        .ok_or_else(|| bad_certificate("is empty".to_owned()))?;
     let expires = check_dates(leaf, now_ms).map_err(bad_certificate)?;
-    let private = PrivateKeyDer::from_pem_file(key).map_err(|error| {
-        bad_key(format!(
-            "{}; give a PEM file with the private key, readable for the service",
-            pem_says(&error)
-        ))
-    })?;
+    let private = pem::read_private_key(key).map_err(|error| bad_key(error.to_string()))?;
     let provider = Arc::new(aws_lc_rs::default_provider());
     // `from_der` also checks that the key belongs to the certificate.
     let certified =
@@ -90,20 +82,12 @@ pub fn load(certificate: &Path, key: &Path, now_ms: u64) -> Result<Identity, Tls
 
 /// Whether a certificate and key that [`load`] refuses are good at another time, so that the clock may be wrong.
 pub fn are_good_at_another_time(certificate: &Path, key: &Path) -> bool {
-    let leaf = CertificateDer::from_pem_file(certificate).ok();
-    let ends = leaf.and_then(|leaf| {
-        let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).ok()?;
+    let chain = pem::read_certificates(certificate).unwrap_or_default();
+    let ends = chain.first().and_then(|leaf| {
+        let (_, parsed) = x509_parser::parse_x509_certificate(leaf).ok()?;
         u64::try_from(parsed.validity().not_after.timestamp()).ok()
     });
     ends.is_some_and(|ends| load(certificate, key, ends.saturating_mul(1000)).is_ok())
-}
-
-fn pem_says(error: &rustls_pki_types::pem::Error) -> String {
-    match error {
-        rustls_pki_types::pem::Error::Io(error) => format!("cannot be read: {error}"),
-        rustls_pki_types::pem::Error::NoItemsFound => "holds nothing of use".to_owned(),
-        other => format!("is not valid PEM: {other}"),
-    }
 }
 
 /// When the certificate expires, in seconds since the Unix epoch.

@@ -229,6 +229,20 @@ impl<'n, 'r> Fields<'n, 'r> {
         text
     }
 
+    /// The member `salt`. It is used as written, because identifiers may already depend on every character.
+    pub(super) fn salt(&mut self) -> String {
+        let salt = self.required_text("salt", 1024).unwrap_or_default();
+        if let Some(hidden) = castor_config::text::find_invisible(&salt) {
+            let says = format!(
+                "has the blank or invisible character U+{:04X}, and identifiers depend on it; remove it unless services \
+                 know users by these identifiers",
+                u32::from(hidden)
+            );
+            self.warn_at("salt", &says);
+        }
+        salt
+    }
+
     /// A whole number, with or without quotes.
     pub(super) fn number(&mut self, key: &str) -> Option<i64> {
         let member = self.member(key)?;

@@ -87,7 +87,7 @@ fn anonymous(provider: &mut Fields<'_, '_>) -> UsernameSource {
         generator.abandon();
         return UsernameSource::Principal;
     }
-    let salt = generator.required_text("salt", 1024).unwrap_or_default();
+    let salt = generator.salt();
     let attribute = generator.text("attribute");
     // Apereo CAS has no such member, but institutions that come from Shibboleth need it.
     let encoding = match generator.text("encoding").as_deref() {

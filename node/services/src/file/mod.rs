@@ -7,6 +7,7 @@
 //! definitions that are gone at once ([`super::before`]). Symbolic links are followed only to files, so that a folder cannot
 //! contain itself.
 
+mod cache;
 mod compare;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -22,6 +23,7 @@ use super::key::{EncryptingKey, KEY_MAX};
 use super::registry::{Registry, Snapshot};
 use super::stored::{Stored, StoredDefinition};
 use super::yaml;
+pub(crate) use cache::Cache;
 use castor_config::{files, text};
 use castor_oidc::jwk;
 
@@ -178,16 +180,16 @@ pub fn definitions(folder: &Path) -> Result<Vec<PathBuf>, LoadError> {
 /// Reads every definition of a folder, and the key files that they name. Blocking: do not call it
 /// on a thread that serves requests.
 pub fn examine(folder: &Path) -> Examination {
-    examine_with(folder, &mut Stored::default())
+    examine_with(folder, &mut Stored::default(), &mut Cache::default())
 }
 
 /// The same with the stored definitions beside them.
-fn examine_with(folder: &Path, stored: &mut Stored) -> Examination {
+fn examine_with(folder: &Path, stored: &mut Stored, cache: &mut Cache) -> Examination {
     let mut found = Collected::default();
     collect(folder, 0, &mut found);
     found.files.sort();
     found.ignored.files.sort();
-    let mut files: Vec<Examined> = found.files.into_iter().map(examine_file).collect();
+    let mut files = cache.examine(found.files);
     files.retain(|file| {
         let id = file
             .outline
@@ -221,9 +223,13 @@ fn has_yaml_definition(path: &Path) -> bool {
 
 /// Reads one file, as it is in a folder of definitions. Blocking.
 pub fn examine_file(path: PathBuf) -> Examined {
+    let bytes = read_bounded(&path, json::TEXT_MAX);
+    examine_bytes(path, &bytes)
+}
+
+fn examine_bytes(path: PathBuf, bytes: &Result<Vec<u8>, String>) -> Examined {
     let mut report = Report::default();
     let mut outline = Outline::default();
-    let bytes = read_bounded(&path, json::TEXT_MAX);
     let is_unread = bytes.is_err();
     let mut service = match bytes.as_deref().map(text::decode) {
         Ok(Ok(text)) => {
@@ -300,7 +306,7 @@ pub(super) fn judged(
     }
     if let Some(place) = service.wants_client_keys().cloned() {
         let text = read_bounded(Path::new(&place.path), jwk::SET_MAX);
-        let text = text.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let text = text.and_then(|bytes| text::decode(&bytes).map_err(|error| error.to_string()));
         match text.and_then(|text| jwk::read_set(&text).map_err(|error| error.to_string())) {
             Ok(keys) => service.set_client_keys(keys),
             Err(says) => {
@@ -333,7 +339,7 @@ pub(super) fn load_again(
     stored: &mut Stored,
     before: &mut Before,
 ) -> Result<Loaded, LoadError> {
-    let examination = examine_with(folder, stored);
+    let examination = examine_with(folder, stored, &mut before.cache);
     if examination.is_cut {
         let problems = examination.problems;
         return Err(LoadError { problems });

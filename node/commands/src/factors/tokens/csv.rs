@@ -1,12 +1,37 @@
 //! Tables of tokens, with and without a heading, as makers send them and spreadsheets save them.
 
+use std::collections::BTreeSet;
+
 use castor_factors::totp::Secret;
 use zeroize::Zeroizing;
 
 use super::found::{Row, Said};
+use crate::csv_rows;
+use crate::table::harmless;
+use castor_api::tokens::NewToken;
 
-/// What separates cells, the usual first.
-const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+/// What may follow the name of a column, as in `Time Step (s)`.
+const UNITS: [&str; 8] = [
+    "",
+    "s",
+    "sec",
+    "secs",
+    "seconds",
+    "inseconds",
+    "hex",
+    "base32",
+];
+/// Cells that say what a token without such a column has anyway.
+const DEFAULTS: [&str; 8] = [
+    "totp",
+    "time",
+    "oath-totp",
+    "6",
+    "30",
+    "30s",
+    "sha1",
+    "sha-1",
+];
 /// Rows in which a heading is looked for; makers write a title above it.
 const HEADING_ROWS: usize = 10;
 
@@ -19,9 +44,11 @@ enum Column {
     Digits,
     Seconds,
     Algorithm,
+    Counter,
 }
 
-const COLUMNS: [(Column, &[&str]); 6] = [
+/// The names of each column. If a table has several of them, the first in this list is used.
+const COLUMNS: [(Column, &[&str]); 7] = [
     (
         Column::Serial,
         &[
@@ -33,10 +60,11 @@ const COLUMNS: [(Column, &[&str]); 6] = [
             "sn",
             "tokenserial",
             "tokenserialnumber",
+            "deviceserial",
+            "deviceserialnumber",
             "tokenid",
             "token",
             "id",
-            "deviceserial",
         ],
     ),
     (
@@ -96,8 +124,6 @@ const COLUMNS: [(Column, &[&str]); 6] = [
             "timeperiod",
             "seconds",
             "step",
-            "timestepseconds",
-            "timestepinseconds",
             "sekunden",
         ],
     ),
@@ -113,50 +139,71 @@ const COLUMNS: [(Column, &[&str]); 6] = [
             "algorithmus",
         ],
     ),
+    (
+        Column::Counter,
+        &[
+            "counter",
+            "eventcounter",
+            "initialcounter",
+            "countervalue",
+            "movingfactor",
+            "zähler",
+        ],
+    ),
 ];
 
-/// The tokens of a table, each with what names it in a message.
+/// The tokens of a table, each with what names it in a message. Columns that are not used are named in `notes`.
 ///
 /// # Errors
 /// It is no such table.
-pub(super) fn read(text: &str) -> Result<Vec<Row>, String> {
-    let rows = rows(text);
-    let columns = rows.iter().take(HEADING_ROWS).enumerate();
-    let heading = columns
-        .filter_map(|(at, (_, row))| Some((at, heading(row)?)))
-        .next();
-    let first = heading.as_ref().map_or(0, |(at, _)| at + 1);
-    let tokens = rows.iter().skip(first).map(|(line, row)| {
-        let columns = match &heading {
-            Some((_, columns)) => columns.clone(),
-            None => guessed(row),
-        };
-        let cell = |column: Column| {
-            let at = columns.iter().position(|one| *one == Some(column));
-            at.and_then(|at| row.get(at)).map_or("", |cell| cell.trim())
-        };
-        let said = Said {
-            serial: cell(Column::Serial),
-            kind: cell(Column::Kind),
-            digits: cell(Column::Digits),
-            seconds: cell(Column::Seconds),
-            algorithm: cell(Column::Algorithm),
-            ahead: "",
-        };
-        let token = match said.serial {
-            "" => Err("has no serial number".to_owned()),
-            serial if is_rounded(serial) => Err(rounded("serial number")),
-            _ => said.token(secret(cell(Column::Secret))),
-        };
+pub(super) fn read(text: &str, notes: &mut Vec<String>) -> Result<Vec<Row>, String> {
+    let rows = csv_rows::read(text).map_err(|error| error.to_string())?;
+    let mut rows: Vec<csv_rows::Row> = rows.collect();
+    for cell in rows.iter_mut().flat_map(|row| &mut row.cells) {
+        // So spreadsheets keep a number as text: ="0123", or '0123.
+        *cell = Zeroizing::new(
+            cell.trim_start_matches(['=', '\''])
+                .trim_matches('"')
+                .trim()
+                .to_owned(),
+        );
+    }
+    let mut first_rows = rows.iter().take(HEADING_ROWS).enumerate();
+    let heading = first_rows.find_map(|(at, row)| Some((at, row, heading(&row.cells)?)));
+    let body = rows
+        .iter()
+        .skip(heading.as_ref().map_or(0, |(at, ..)| at + 1));
+    let body: Vec<_> = body
+        .filter(|row| !row.cells.first().is_some_and(|cell| cell.starts_with('#')))
+        .collect();
+    if let Some((_, names, columns)) = &heading {
+        notes.extend(check_unused(&names.cells, columns, &body)?);
+    }
+    let mut unnamed = BTreeSet::new();
+    let tokens = body.iter().map(|row| {
+        let columns = heading
+            .as_ref()
+            .map_or_else(|| guessed(&row.cells), |(.., columns)| columns.clone());
+        let (serial, token) = read_token(&row.cells, &columns);
+        let width = heading.as_ref().map_or(0, |(.., columns)| columns.len());
+        let token = token.and_then(|token| {
+            unnamed.extend(find_unnamed(&row.cells, &columns, width)?);
+            Ok(token)
+        });
         // *Security*: what was taken for a serial number may be a secret.
         let name = match &token {
             Ok(_) => String::new(),
-            Err(_) if said.serial.len() < 20 => format!("line {line}, {}", said.serial),
-            Err(_) => format!("line {line}"),
+            Err(_) if serial.len() < 20 => format!("line {}, {serial}", row.line),
+            Err(_) => format!("line {}", row.line),
         };
         (name, token)
     });
     let tokens: Vec<_> = tokens.collect();
+    notes.extend(
+        unnamed
+            .iter()
+            .map(|at| format!("column {} has no heading, and is not used", at + 1)),
+    );
     match tokens.iter().any(|(_, token)| token.is_ok()) || heading.is_some() {
         true => Ok(tokens),
         false if tokens.is_empty() => Err("is empty".to_owned()),
@@ -178,142 +225,166 @@ pub(super) fn read(text: &str) -> Result<Vec<Row>, String> {
     }
 }
 
-/// The cells of each row that is not empty, with the number of its line.
-fn rows(text: &str) -> Vec<(usize, Vec<Zeroizing<String>>)> {
-    // Spreadsheets write their separator into a line of its own.
-    let declared = text
-        .lines()
-        .next()
-        .and_then(|line| line.strip_prefix("sep="));
-    let declared = declared.and_then(|line| line.chars().next());
-    let lines = lines(text);
-    let usual = || {
-        let mut best = (' ', 0);
-        for separator in SEPARATORS {
-            let separated = lines
-                .iter()
-                .filter(|(_, line)| cells(line, separator).len() > 1);
-            let separated = separated.count();
-            if separated > best.1 {
-                best = (separator, separated);
-            }
-        }
-        best.0
+/// The serial number of a row, and its token.
+fn read_token<'a>(
+    row: &'a [Zeroizing<String>],
+    columns: &[Option<Column>],
+) -> (&'a str, Result<NewToken, String>) {
+    let cell = |column: Column| {
+        let at = columns.iter().position(|one| *one == Some(column));
+        at.and_then(|at| row.get(at))
+            .map_or("", |cell| cell.as_str())
     };
-    let separator = declared.unwrap_or_else(usual);
-    let is_remark = |row: &[Zeroizing<String>]| {
-        row.first()
-            .is_some_and(|cell| cell.starts_with("sep=") || cell.starts_with('#'))
+    let said = Said {
+        serial: cell(Column::Serial),
+        kind: cell(Column::Kind),
+        digits: cell(Column::Digits),
+        seconds: cell(Column::Seconds),
+        algorithm: cell(Column::Algorithm),
+        counter: cell(Column::Counter),
+        ahead: "",
     };
-    let rows = lines
-        .iter()
-        .map(|(number, line)| (*number, cells(line, separator)));
-    rows.filter(|(_, row)| row.iter().any(|cell| !cell.trim().is_empty()) && !is_remark(row))
-        .collect()
-}
-
-/// The lines with their numbers. A line break within quotes separates nothing.
-fn lines(text: &str) -> Vec<(usize, &str)> {
-    let all_close = text.matches('"').count().is_multiple_of(2);
-    let (mut lines, mut number, mut quoted) = (Vec::new(), 1, false);
-    let (mut begins, mut first) = (0, 1);
-    let mut letters = text.char_indices().peekable();
-    while let Some((at, letter)) = letters.next() {
-        match letter {
-            '"' if all_close => quoted = !quoted,
-            // The other half of the line end follows.
-            '\r' if letters.peek().is_some_and(|(_, next)| *next == '\n') => {}
-            '\n' | '\r' => {
-                number += 1;
-                if !quoted {
-                    lines.push((first, text.get(begins..at).unwrap_or_default()));
-                    (begins, first) = (at + 1, number);
-                }
-            }
-            _ => {}
-        }
-    }
-    lines.push((first, text.get(begins..).unwrap_or_default()));
-    lines
-}
-
-/// The cells of a line. Quotes keep a separator together, and blanks separate where nothing else does.
-fn cells(line: &str, separator: char) -> Vec<Zeroizing<String>> {
-    if separator == ' ' {
-        let words = line.split_whitespace();
-        return words.map(|word| Zeroizing::new(word.to_owned())).collect();
-    }
-    let (mut cells, mut cell, mut quoted) = (Vec::new(), Zeroizing::new(String::new()), false);
-    let mut letters = line.chars().peekable();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '"' if quoted && letters.peek() == Some(&'"') => {
-                letters.next();
-                cell.push('"');
-            }
-            '"' => quoted = !quoted,
-            _ if letter == separator && !quoted => cells.push(std::mem::take(&mut cell)),
-            _ => cell.push(letter),
-        }
-    }
-    cells.push(cell);
-    for cell in &mut cells {
-        // So spreadsheets keep a number as text: ="0123", or '0123.
-        let plain = cell
-            .trim()
-            .trim_start_matches(['=', '\''])
-            .trim()
-            .to_owned();
-        *cell = Zeroizing::new(plain);
-    }
-    cells
+    let token = match said.serial {
+        "" => Err("has no serial number".to_owned()),
+        serial if is_rounded(serial) => Err(rounded("serial number")),
+        _ => said.token(secret(cell(Column::Secret))),
+    };
+    (said.serial, token)
 }
 
 /// The columns, if a row names at least serial number and secret.
 fn heading(row: &[Zeroizing<String>]) -> Option<Vec<Option<Column>>> {
-    let column = |cell: &Zeroizing<String>| {
-        let letters = cell.chars().filter(|letter| letter.is_alphanumeric());
-        let name = letters.collect::<String>().to_lowercase();
-        let mut columns = COLUMNS.iter();
-        let found = columns.find(|(_, names)| names.contains(&name.as_str()));
-        found.map(|(column, _)| *column)
+    let letters = |cell: &Zeroizing<String>| {
+        cell.to_lowercase()
+            .replace(|letter: char| !letter.is_alphanumeric(), "")
     };
-    let columns: Vec<_> = row.iter().map(column).collect();
+    let written: Vec<String> = row.iter().map(letters).collect();
+    let mut columns = vec![None; row.len()];
+    for (column, names) in COLUMNS {
+        let at = names.iter().find_map(|name| {
+            let is_it = |cell: &String| {
+                cell.strip_prefix(name)
+                    .is_some_and(|unit| UNITS.contains(&unit))
+            };
+            written.iter().position(is_it)
+        });
+        if let Some(place) = at.and_then(|at| columns.get_mut(at)) {
+            *place = Some(column);
+        }
+    }
     let has = |column| columns.contains(&Some(column));
     (has(Column::Serial) && has(Column::Secret)).then_some(columns)
 }
 
+/// A note for each column whose heading is not understood.
+///
+/// # Errors
+/// Its values look like a setting for which a default would be used.
+fn check_unused(
+    names: &[Zeroizing<String>],
+    columns: &[Option<Column>],
+    rows: &[&csv_rows::Row],
+) -> Result<Vec<String>, String> {
+    let mut notes = Vec::new();
+    for (at, (name, _)) in names
+        .iter()
+        .zip(columns)
+        .enumerate()
+        .filter(|(_, (_, column))| column.is_none())
+    {
+        let cells = rows.iter().filter_map(|row| row.cells.get(at));
+        let cells: BTreeSet<String> = cells
+            .filter(|cell| !cell.is_empty())
+            .map(|cell| cell.to_lowercase())
+            .collect();
+        let name = format!("column {} ({})", at + 1, harmless(name));
+        let mut missing = COLUMNS
+            .iter()
+            .filter(|(column, _)| !columns.contains(&Some(*column)));
+        let like = missing.find(|(column, _)| {
+            cells
+                .iter()
+                .all(|cell| guess_setting(cell) == Some(*column))
+        });
+        if let Some((_, [known, ..])) = like
+            && cells.iter().any(|cell| !DEFAULTS.contains(&cell.as_str()))
+        {
+            return Err(format!(
+                "{name} is not understood, but its values look like `{known}`: give it this heading, or remove it"
+            ));
+        }
+        if !cells.is_empty() {
+            notes.push(format!("{name} is not used"));
+        }
+    }
+    Ok(notes)
+}
+
+/// The positions of the unused cells that are not under one of the `width` headings.
+///
+/// # Errors
+/// A short number could be a row number, a counter or a setting.
+fn find_unnamed(
+    row: &[Zeroizing<String>],
+    columns: &[Option<Column>],
+    width: usize,
+) -> Result<Vec<usize>, String> {
+    let column = |at: usize| columns.get(at).copied().flatten();
+    let cells = row
+        .iter()
+        .enumerate()
+        .skip(width)
+        .filter(|(_, cell)| !cell.is_empty());
+    let unused: Vec<usize> = cells
+        .clone()
+        .map(|(at, _)| at)
+        .filter(|at| column(*at).is_none())
+        .collect();
+    let mut unsure = cells.filter(|(at, _)| matches!(column(*at), None | Some(Column::Serial)));
+    match unsure.find(|(_, cell)| cell.len() <= 4 && cell.parse::<u32>().is_ok()) {
+        Some((at, _)) if !unused.is_empty() => Err(format!(
+            "the number in column {} has no clear meaning: give the columns headings, such as serial,secret,digits,period",
+            at + 1
+        )),
+        _ => Ok(unused),
+    }
+}
+
 /// What the cells of a row without a heading look like.
 fn guessed(row: &[Zeroizing<String>]) -> Vec<Option<Column>> {
-    let mut columns = vec![None; row.len()];
     // A serial number can have hexadecimal digits only, but no secret is as short.
     let secrets = row
         .iter()
         .enumerate()
         .filter(|(_, cell)| secret(cell).is_ok());
-    if let Some((at, _)) = secrets.max_by_key(|(_, cell)| cell.len()) {
-        columns[at] = Some(Column::Secret);
-    }
-    for (cell, column) in row.iter().zip(&mut columns) {
-        let cell = cell.trim().to_lowercase();
-        let number = cell.parse::<u32>().ok();
-        let guess = match cell.as_str() {
-            _ if column.is_some() => continue,
-            "totp" | "hotp" | "ocra" | "time" | "event" => Column::Kind,
-            "oath-totp" | "oath-hotp" => Column::Kind,
-            cell if cell.starts_with("sha") || cell.starts_with("hmac") => Column::Algorithm,
-            _ if cell.len() == 1 && matches!(number, Some(6..=8)) => Column::Digits,
-            _ if cell.len() == 2 && matches!(number, Some(30 | 60)) => Column::Seconds,
-            _ => continue,
+    let secret_at = secrets.max_by_key(|(_, cell)| cell.len()).map(|(at, _)| at);
+    let mut columns = Vec::with_capacity(row.len());
+    let mut taken = Vec::new();
+    for (at, cell) in row.iter().enumerate() {
+        let guess = match guess_setting(&cell.to_lowercase()) {
+            _ if Some(at) == secret_at => Some(Column::Secret),
+            _ if cell.is_empty() => None,
+            // A number in the first column may count the rows.
+            Some(Column::Digits | Column::Seconds) if at == 0 => Some(Column::Serial),
+            setting => setting.or(Some(Column::Serial)),
         };
-        *column = Some(guess);
-    }
-    let serial = row.iter().zip(&mut columns);
-    let mut serial = serial.filter(|(cell, column)| column.is_none() && !cell.trim().is_empty());
-    if let Some((_, column)) = serial.next() {
-        *column = Some(Column::Serial);
+        let guess = guess.filter(|guess| !taken.contains(guess));
+        taken.extend(guess);
+        columns.push(guess);
     }
     columns
+}
+
+/// The setting that a cell in lower case looks like.
+fn guess_setting(cell: &str) -> Option<Column> {
+    match cell {
+        "totp" | "hotp" | "ocra" | "time" | "event" | "oath-totp" | "oath-hotp" => {
+            Some(Column::Kind)
+        }
+        "6" | "7" | "8" => Some(Column::Digits),
+        "30" | "60" | "30s" | "60s" => Some(Column::Seconds),
+        _ => (cell.starts_with("sha") || cell.starts_with("hmac")).then_some(Column::Algorithm),
+    }
 }
 
 /// Whether a spreadsheet has made a rounded number of a text, such as `3.13E+39`.
@@ -356,10 +427,13 @@ fn secret(text: &str) -> Result<Secret, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use castor_api::tokens::NewToken;
 
     const HEX: &str = "3132333435363738393031323334353637383930";
     const BASE32: &str = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ";
+
+    fn read(text: &str) -> Result<Vec<Row>, String> {
+        super::read(text, &mut Vec::new())
+    }
 
     fn one(text: &str) -> NewToken {
         let mut all = read(text).unwrap_or_else(|error| panic!("{text}: {error}"));
@@ -381,8 +455,7 @@ mod tests {
             format!(
                 "upn,serial number,secret key,time interval,manufacturer,model\n,T0001,{BASE32},30,\"Acme, Ltd.\",X1\n"
             ),
-            format!("Tokens of order 7;;\n\nSecret (hex);Hash;Serial No.\n{HEX};SHA-1;T0001;\n")
-                .replace(" (hex)", ""),
+            format!("Tokens of order 7;;\n\nSecret (hex);Hash;Serial No.\n{HEX};SHA-1;T0001;\n"),
             format!("Serial,Secret\nT0001,0x{HEX}\n"),
             format!("Serial,Note,Secret\r\nT0001,\"blue\r\none\",{HEX}\r\n"),
         ] {
@@ -417,6 +490,17 @@ mod tests {
             ),
             (format!("serial,secret,digits\nT1,{HEX},10\n"), "6, 7 or 8"),
             (format!("serial,secret\n,{HEX}\n"), "no serial number"),
+            (format!("Serial,Secret,Counter\nT0001,{HEX},0\n"), "HOTP"),
+            (
+                format!("serial,secret,algorithm\nT1,{HEX},HOTP-SHA1\n"),
+                "HOTP",
+            ),
+            (
+                format!("serial,secret\nT1,{HEX},60\n"),
+                "column 3 has no clear",
+            ),
+            (format!("T1,{HEX}\nT2,{HEX},0\n"), "column 3 has no clear"),
+            (format!("T1,{HEX}\n7,T2,{HEX}\n"), "column 1 has no clear"),
         ] {
             let all = read(&text).unwrap();
             let (name, why) = all
@@ -433,6 +517,34 @@ mod tests {
             let why = read(text).err().unwrap();
             assert!(why.contains(says), "{why}");
         }
+    }
+
+    #[test]
+    fn a_heading_may_have_a_unit() {
+        let token = one(&format!("Serial,Seed,Time Step (s)\nT0001,{HEX},60\n"));
+        assert_eq!(token.token.shape(), (6, 60));
+    }
+
+    #[test]
+    fn a_row_number_is_not_the_serial_number() {
+        for first in ["ID", "#"] {
+            let token = one(&format!("{first},Serial Number,Secret\n1,T0001,{HEX}\n"));
+            assert_eq!(token.serial, "T0001");
+        }
+    }
+
+    #[test]
+    fn an_unknown_column_is_named() {
+        let mut notes = Vec::new();
+        super::read(&format!("serial,secret,Model\nT1,{HEX},X1\n"), &mut notes).unwrap();
+        assert_eq!(notes, ["column 3 (Model) is not used"]);
+        let why = read(&format!("serial,secret,Takt\nT1,{HEX},60\n"))
+            .err()
+            .unwrap();
+        assert!(
+            why.contains("(Takt)") && why.contains("`timestep`"),
+            "{why}"
+        );
     }
 
     proptest::proptest! {

@@ -2,7 +2,7 @@
 
 use castor_factors::token::{Algorithm, Token};
 use castor_factors::totp::Secret;
-use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::WINDOWS_1252;
 use zeroize::Zeroizing;
 
 use super::csv;
@@ -10,9 +10,7 @@ use super::pskc::{self, Lock};
 use crate::Failure;
 use crate::table::harmless;
 use castor_api::tokens::NewToken;
-
-/// Longest file.
-const BYTES_MAX: usize = 32 << 20;
+use castor_config::text::{NotText, decode};
 
 /// What files have.
 #[derive(Default)]
@@ -20,6 +18,8 @@ pub(super) struct Found {
     pub(super) tokens: Vec<NewToken>,
     /// What cannot be taken, with the reason.
     pub(super) refused: Vec<String>,
+    /// Columns that are not used.
+    pub(super) notes: Vec<String>,
 }
 
 /// What names a token in a message, and the token or why it cannot be taken.
@@ -33,6 +33,8 @@ pub(super) struct Said<'a> {
     pub(super) digits: &'a str,
     pub(super) seconds: &'a str,
     pub(super) algorithm: &'a str,
+    /// The moving factor of HOTP.
+    pub(super) counter: &'a str,
     /// By how many steps its clock is ahead.
     pub(super) ahead: &'a str,
 }
@@ -75,7 +77,13 @@ impl Said<'_> {
     pub(super) fn token(&self, secret: Result<Secret, String>) -> Result<NewToken, String> {
         let kind = self.kind.trim().to_lowercase();
         let is = |words: &[&str]| words.iter().any(|word| kind.ends_with(word));
-        if is(&["hotp", "event", "counter"]) {
+        // Lists of both kinds have a counter of 0 for tokens with a time step.
+        let has_counter = !matches!(
+            (self.counter.trim(), self.seconds.is_empty()),
+            ("", _) | ("0", false)
+        );
+        let is_hotp = has_counter || self.algorithm.to_lowercase().contains("hotp");
+        if is(&["hotp", "event", "counter"]) || kind.is_empty() && is_hotp {
             return Err(
                 "it counts how often somebody presses its button (HOTP). Castor takes only tokens with a clock (TOTP)"
                     .to_owned(),
@@ -100,20 +108,21 @@ impl Said<'_> {
         Ok(NewToken {
             serial: self.serial.trim().to_owned(),
             token: token.map_err(|error| error.to_string())?,
-            ahead: number(self.ahead, 0).unwrap_or_default(),
+            ahead: number(self.ahead, 0)
+                .ok_or_else(|| wrong("number of time steps", self.ahead))?,
         })
     }
 }
 
-/// The text of a file: with a mark of its order of bytes, or in an old code page. What matters in it is ASCII.
-fn text_of(bytes: &[u8]) -> Zeroizing<String> {
-    let encoding = match bytes {
-        [0xff, 0xfe, ..] | [_, 0, _, 0, ..] => UTF_16LE,
-        [0xfe, 0xff, ..] | [0, _, 0, _, ..] => UTF_16BE,
-        _ if std::str::from_utf8(bytes).is_ok() => UTF_8,
-        _ => WINDOWS_1252,
-    };
-    Zeroizing::new(encoding.decode_with_bom_removal(bytes).0.into_owned())
+/// The text of a file. What matters in it is ASCII, so any code page will do.
+fn text_of(bytes: &[u8]) -> Result<Zeroizing<String>, NotText> {
+    match decode(bytes) {
+        Err(NotText::CodePage { .. }) => {
+            decode(Zeroizing::new(WINDOWS_1252.decode(bytes).0.into_owned()).as_bytes())
+        }
+        other => other,
+    }
+    .map(Zeroizing::new)
 }
 
 impl Found {
@@ -123,20 +132,20 @@ impl Found {
     /// The file is none of a maker, or its key is missing.
     pub(super) fn read(&mut self, name: &str, bytes: &[u8], lock: &Lock) -> Result<(), Failure> {
         let wrong = |says: &str| Failure::Usage(format!("{name}: {says}"));
-        if bytes.len() > BYTES_MAX {
-            return Err(wrong("is too long for a list of tokens"));
-        }
         if bytes.starts_with(b"PK\x03\x04") {
             return Err(wrong(
                 "is a workbook or an archive. Save the sheet as CSV, or unpack the archive",
             ));
         }
-        let text = text_of(bytes);
+        let text = text_of(bytes).map_err(|error| wrong(&error.to_string()))?;
+        let mut notes = Vec::new();
         let is_xml = text.trim_start().starts_with('<');
         let all = match is_xml {
             true => pskc::read(&text, lock),
-            false => csv::read(&text),
+            false => csv::read(&text, &mut notes),
         };
+        self.notes
+            .extend(notes.iter().map(|note| format!("{name}: {note}")));
         for (what, token) in all.map_err(|says| wrong(&says))? {
             match token {
                 Ok(token) => self.tokens.push(token),

@@ -21,6 +21,8 @@ use castor_config::words::count_of;
 use found::Found;
 use pskc::Lock;
 
+/// Largest file of a maker.
+const FILE_MAX: u64 = 32 << 20;
 /// Tokens in one request.
 const AT_ONCE: usize = 500;
 
@@ -221,11 +223,12 @@ fn import(args: &ImportArgs) -> Done {
     };
     let mut found = Found::default();
     for path in &args.files {
-        let bytes = std::fs::read(path);
+        let bytes = castor_config::files::read_whole(path, FILE_MAX);
         let bytes =
             Zeroizing::new(bytes.with_context(|| format!("cannot read {}", path.display()))?);
         found.read(&path.display().to_string(), &bytes, &lock)?;
     }
+    found.notes.iter().for_each(|note| say(note));
     let client = Client::new(&args.node)?;
     client.name_node()?;
     let (mut taken, mut known) = (0, Vec::new());

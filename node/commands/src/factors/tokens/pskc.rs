@@ -139,7 +139,22 @@ fn token(package: &Element, serial: &str, keys: &Keys) -> Result<NewToken, Strin
     if !["", "DECIMAL"].contains(&format("Encoding")) {
         return Err("its codes are no decimal numbers".to_owned());
     }
+    if package
+        .elements()
+        .filter(|one| one.local_name() == "Key")
+        .count()
+        > 1
+    {
+        return Err("has several keys, and Castor takes one for each token".to_owned());
+    }
+    if descendant(key, &["Data", "TimeInterval", "EncryptedValue"]).is_some() {
+        return Err(
+            "its time step is encrypted: ask the maker for a file in which only the secret is"
+                .to_owned(),
+        );
+    }
     let said = Said {
+        counter: text(key, &["Data", "Counter", "PlainValue"]),
         serial,
         kind: kind.rsplit([':', '#']).next().unwrap_or_default(),
         digits: format("Length"),

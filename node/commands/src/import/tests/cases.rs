@@ -504,6 +504,12 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "oidc.claims = \"given_name=firstName\"",
     ),
     (
+        "cas.authn.oidc.core.claims-map.sub=employeeNumber",
+        "not supported",
+        true,
+        "usernameAttributeProvider",
+    ),
+    (
         "cas.authn.oidc.core.user-defined-scopes[campus]=building,room",
         "mapped",
         false,

@@ -32,7 +32,7 @@ use crate::{Done, Failure, print, print_json};
 use castor_api::doctor::Outcome;
 use castor_api::federation::{Copies, CopyQuery, FederationCopy, OwnMetadata};
 use castor_config::clock::Clock;
-use castor_config::{files, source};
+use castor_config::{files, pem};
 use copy::Absent;
 use entity::Entity;
 use report::Point;
@@ -154,7 +154,7 @@ fn named_copy(
 ) -> anyhow::Result<FederationCopy> {
     let read = |path: &Path| {
         let name = || path.display().to_string();
-        let text = source::read_bounded(path).with_context(name)?;
+        let text = pem::read_certificate_text(path).with_context(name)?;
         let signers = Certificate::read_all(&text).with_context(name)?;
         anyhow::Ok((text, signers))
     };
@@ -168,7 +168,7 @@ fn named_copy(
         }
         return Ok(copy);
     }
-    let text = files::read_up_to(Path::new(place), LENGTH_MAX as u64).context(place.to_owned())?;
+    let text = files::read_whole(Path::new(place), LENGTH_MAX as u64).context(place.to_owned())?;
     let found = metadata::entity(&text, (signers.as_deref(), now), entity.id());
     Ok(FederationCopy {
         source: place.to_owned(),

@@ -23,8 +23,6 @@ use castor_replication::driver::reach::Reach;
 use castor_replication::driver::{Handle, Notes, of_part};
 use http::{HeaderMap, StatusCode};
 use rustix::process::Resource;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use serde::Deserialize;
 
 use super::api::refusal;
@@ -387,9 +385,8 @@ fn hidden_by(
 
 /// When the first certificate in a file ends.
 fn first_end(path: &Path) -> Option<i64> {
-    let certificates = CertificateDer::pem_file_iter(path).ok()?;
-    let ends = certificates.filter_map(|certificate| {
-        let certificate = certificate.ok()?;
+    let certificates = castor_config::pem::read_certificates(path).ok()?;
+    let ends = certificates.into_iter().filter_map(|certificate| {
         let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).ok()?;
         Some(parsed.validity().not_after.timestamp())
     });

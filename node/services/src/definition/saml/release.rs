@@ -9,7 +9,7 @@ use crate::saml::EntityFilter;
 
 /// `EduPersonTargetedIdAttributeReleasePolicy`
 pub(in super::super) fn targeted_id(policy: &mut Fields<'_, '_>) -> Choice {
-    let salt = policy.required_text("salt", 1024).unwrap_or_default();
+    let salt = policy.salt();
     if salt.contains("${") || salt.contains("#{") {
         policy.error_at(
             "salt",

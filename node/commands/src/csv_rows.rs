@@ -1,0 +1,137 @@
+//! Splits a CSV file into rows, as databases and spreadsheets write it.
+//!
+//! The separator comes from a first line `sep=;`, or is the most common one. Empty rows are skipped. A quote that never closes
+//! is an error, because it would hide all rows after it.
+
+use std::io::Read as _;
+
+use zeroize::Zeroizing;
+
+/// What separates cells, the usual first. Without any of them, blanks do.
+const SEPARATORS: [u8; 4] = *b",;\t|";
+/// Lines in which the separator is looked for.
+const SAMPLE_LINES: usize = 100;
+/// Appended as a last row. The library accepts an open quote at the end, and then this row is missing.
+const END: &str = "\n\0";
+
+/// A row that is not empty.
+pub(crate) struct Row {
+    /// Where it begins, counted from 1.
+    pub(crate) line: usize,
+    /// Without blanks at their ends. They may be secrets.
+    pub(crate) cells: Vec<Zeroizing<String>>,
+}
+
+/// The line of a row with a quote that never closes.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("line {0} has a quote that is never closed: close or remove it")]
+    OpenQuote(usize),
+}
+
+/// The rows of a text.
+pub(crate) fn read(text: &str) -> Result<impl Iterator<Item = Row>, Error> {
+    let declared = declared_separator(text);
+    let separator = declared.unwrap_or_else(|| guess_separator(text));
+    if let Some((line, last)) = records(text, separator).last()
+        && !is_end(&last)
+    {
+        return Err(Error::OpenQuote(line));
+    }
+    let records = records(text, separator).skip(usize::from(declared.is_some()));
+    let rows = records
+        .filter(|(_, record)| !is_end(record))
+        .map(move |(line, record)| {
+            let cells = record.iter().map(str::trim);
+            let cells = cells.filter(|cell| separator != b' ' || !cell.is_empty());
+            let cells = cells.map(|cell| Zeroizing::new(cell.to_owned())).collect();
+            Row { line, cells }
+        });
+    Ok(rows.filter(|row| row.cells.iter().any(|cell| !cell.is_empty())))
+}
+
+fn declared_separator(text: &str) -> Option<u8> {
+    let first = text.lines().next()?.trim_start_matches('"');
+    first
+        .strip_prefix("sep=")?
+        .bytes()
+        .next()
+        .filter(u8::is_ascii)
+}
+
+/// The separator that is in the most lines, and then the most frequent one, outside quotes.
+fn guess_separator(text: &str) -> u8 {
+    let score = |separator: &u8| {
+        let counts = text.lines().take(SAMPLE_LINES).map(|line| {
+            let unquoted = line.split('"').step_by(2);
+            unquoted
+                .map(|part| part.matches(char::from(*separator)).count())
+                .sum::<usize>()
+        });
+        counts.fold((0, 0), |(lines, all), count| {
+            (lines + count.min(1), all + count)
+        })
+    };
+    let best = SEPARATORS.into_iter().rev().max_by_key(score);
+    best.filter(|best| score(best) > (0, 0)).unwrap_or(b' ')
+}
+
+fn records(text: &str, separator: u8) -> impl Iterator<Item = (usize, csv::StringRecord)> {
+    let reader = csv::ReaderBuilder::new()
+        .has_headers(false)
+        .flexible(true)
+        .delimiter(separator)
+        .from_reader(text.as_bytes().chain(END.as_bytes()));
+    let (mut line, mut counted) = (1, 0);
+    // Text in memory with an ASCII separator has no errors of input or encoding.
+    reader
+        .into_records()
+        .map_while(Result::ok)
+        .map(move |record| {
+            // The library's position is before the line ends that precede a record.
+            let at = record
+                .position()
+                .and_then(|at| usize::try_from(at.byte()).ok());
+            let rest = at.and_then(|at| text.get(at..)).unwrap_or_default();
+            let start = text.len() - rest.trim_start_matches(['\r', '\n']).len();
+            line += text
+                .get(counted..start)
+                .unwrap_or_default()
+                .matches('\n')
+                .count();
+            counted = start;
+            (line, record)
+        })
+}
+
+fn is_end(record: &csv::StringRecord) -> bool {
+    record.len() == 1 && record.get(0) == Some("\0")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_keep_their_cells_and_lines() {
+        for (text, line, second) in [
+            ("a,b\nc,d", 2, "d"),
+            ("sep=;\r\na;b\r\n\r\nc;d,e,f\r\n", 4, "d,e,f"),
+            ("a;\"b\nb\"\nc;\"d,\"\",e,f\"\n;\n", 3, "d,\",e,f"),
+            ("a  b\nc   d\n", 2, "d"),
+        ] {
+            let rows: Vec<Row> = read(text).unwrap().collect();
+            assert_eq!(rows.len(), 2, "{text}");
+            assert_eq!(
+                (rows[1].line, rows[1].cells[1].as_str()),
+                (line, second),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_open_quote_hides_no_rows() {
+        assert_eq!(read("a,b\nc,\"d\ne,f\n").err(), Some(Error::OpenQuote(2)));
+    }
+}

@@ -1,0 +1,281 @@
+//! Reads certificates and keys: PEM, DER, or DER in base64.
+//!
+//! A damaged block is an error, so no part of a file is dropped. Text between blocks is ignored, and a block may begin in the
+//! middle of a line, as after `cat`. The contents of a block are not verified here.
+
+use std::fmt;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use zeroize::Zeroizing;
+
+const CERTIFICATE: &str = "CERTIFICATE";
+const PUBLIC_KEY: &str = "PUBLIC KEY";
+const PKCS8_KEY: &str = "PRIVATE KEY";
+const RSA_KEY: &str = "RSA PRIVATE KEY";
+const EC_KEY: &str = "EC PRIVATE KEY";
+const ENCRYPTED_KEY: &str = "ENCRYPTED PRIVATE KEY";
+const PKCS7: &str = "PKCS7";
+
+/// Why certificates or a key cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The block with this number, counted from 1.
+    #[error("certificate or key number {0} is truncated or damaged; copy it again, or remove it")]
+    Damaged(usize),
+    /// There is no certificate.
+    #[error("holds no certificate; give a PEM or DER file with one")]
+    NoCertificate,
+    /// There is no private key.
+    #[error("holds no private key; give a PEM or DER file with one")]
+    NoPrivateKey,
+    /// Nobody could type the passphrase when a node starts.
+    #[error("the private key has a passphrase; remove it: openssl pkey -in KEY -out PLAIN-KEY")]
+    Passphrase,
+    /// A `.p7b` file.
+    #[error(
+        "is PKCS#7; convert it: openssl pkcs7 -print_certs -in FILE, with -inform DER if it is binary"
+    )]
+    Pkcs7,
+    /// A `.p12` or `.pfx` file.
+    #[error("is PKCS#12; convert it: openssl pkcs12 -nodes -in FILE")]
+    Pkcs12,
+    /// A certificate with the trust settings of OpenSSL, or an obsolete label.
+    #[error("block {0} is not a plain certificate; convert it: openssl x509 -in FILE")]
+    OtherCertificate(usize),
+}
+
+/// The certificates and keys of one file, in their order.
+pub struct Pem(Vec<Block>);
+
+struct Block {
+    label: String,
+    der: Zeroizing<Vec<u8>>,
+}
+
+impl fmt::Debug for Pem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Pem({} blocks)", self.0.len())
+    }
+}
+
+impl Pem {
+    /// Reads PEM, or bare base64. Any other text has no blocks.
+    ///
+    /// # Errors
+    /// A block is damaged, or in a format that has to be converted.
+    pub fn parse(text: &str) -> Result<Self, Error> {
+        let lines = text
+            .lines()
+            .filter(|line| !line.trim_start().starts_with('#'));
+        let text = Zeroizing::new(lines.collect::<Vec<_>>().join("\n"));
+        let mut parts = text.split("-----BEGIN ");
+        let before = parts.next().unwrap_or_default();
+        if before.contains("-----END ") {
+            return Err(Error::Damaged(1));
+        }
+        let blocks = (1..)
+            .zip(parts)
+            .map(|(number, part)| Block::parse(part, number));
+        let blocks: Vec<Block> = blocks.collect::<Result<_, _>>()?;
+        match decode_base64(before) {
+            Some(der) if blocks.is_empty() && is_der(&der) => Self::from_der(&der),
+            _ => Ok(Self(blocks)),
+        }
+    }
+
+    /// Reads one DER value, or several in a row.
+    ///
+    /// # Errors
+    /// As [`Self::parse`].
+    pub fn from_der(mut bytes: &[u8]) -> Result<Self, Error> {
+        let mut blocks = Vec::new();
+        while !bytes.is_empty() {
+            let damaged = Error::Damaged(blocks.len() + 1);
+            let (content, rest) = split_sequence(bytes).ok_or(damaged)?;
+            let label = match content {
+                [2, 1, 3, 0x30, ..] => return Err(Error::Pkcs12),
+                [6, ..] => return Err(Error::Pkcs7),
+                [2, 1, _, 0x30, ..] => PKCS8_KEY,
+                [2, 1, _, 2, ..] => RSA_KEY,
+                [2, 1, _, 4, ..] => EC_KEY,
+                _ => match split_sequence(content).ok_or(damaged)? {
+                    (_, [3, ..]) => PUBLIC_KEY,
+                    (_, [4, ..]) => ENCRYPTED_KEY,
+                    _ => CERTIFICATE,
+                },
+            };
+            let der = bytes.get(..bytes.len() - rest.len()).ok_or(damaged)?;
+            blocks.push(Block {
+                label: label.to_owned(),
+                der: Zeroizing::new(der.to_vec()),
+            });
+            bytes = rest.trim_ascii_start();
+        }
+        Ok(Self(blocks))
+    }
+
+    /// All certificates; at least one.
+    ///
+    /// # Errors
+    /// [`Error::NoCertificate`].
+    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Error> {
+        let all = self.0.iter().filter(|block| block.label == CERTIFICATE);
+        let all: Vec<_> = all.map(|block| block.der.to_vec().into()).collect();
+        (!all.is_empty()).then_some(all).ok_or(Error::NoCertificate)
+    }
+
+    /// Drops everything but the certificates.
+    ///
+    /// # Errors
+    /// [`Error::NoCertificate`].
+    pub fn retain_certificates(&mut self) -> Result<(), Error> {
+        self.0.retain(|block| block.label == CERTIFICATE);
+        self.0.first().map(drop).ok_or(Error::NoCertificate)
+    }
+
+    /// The first private key.
+    ///
+    /// # Errors
+    /// [`Error::NoPrivateKey`] or [`Error::Passphrase`].
+    pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, Error> {
+        let key = self.0.iter().find_map(|Block { label, der }| {
+            Some(match label.as_str() {
+                PKCS8_KEY => Ok(PrivateKeyDer::Pkcs8(der.to_vec().into())),
+                RSA_KEY => Ok(PrivateKeyDer::Pkcs1(der.to_vec().into())),
+                EC_KEY => Ok(PrivateKeyDer::Sec1(der.to_vec().into())),
+                ENCRYPTED_KEY => Err(Error::Passphrase),
+                _ => return None,
+            })
+        });
+        key.unwrap_or(Err(Error::NoPrivateKey))
+    }
+
+    /// The first public key, as `SubjectPublicKeyInfo`.
+    #[must_use]
+    pub fn public_key(&self) -> Option<&[u8]> {
+        let block = self.0.iter().find(|block| block.label == PUBLIC_KEY)?;
+        Some(block.der.as_slice())
+    }
+
+    /// All blocks as the strict PEM that other libraries and programs read.
+    #[must_use]
+    pub fn to_text(&self) -> Zeroizing<String> {
+        let mut text = Zeroizing::new(String::new());
+        for Block { label, der } in &self.0 {
+            text.extend(["-----BEGIN ", label, "-----\n"]);
+            for line in der.chunks(48) {
+                STANDARD.encode_string(line, &mut text);
+                text.push('\n');
+            }
+            text.extend(["-----END ", label, "-----\n"]);
+        }
+        text
+    }
+}
+
+/// Whether a file begins as DER does and text cannot: a sequence with a long length, or one that starts with a number.
+#[must_use]
+pub fn is_der(bytes: &[u8]) -> bool {
+    matches!(
+        bytes,
+        [0x30, 0x80..=0x84, ..] | [0x30, _, 2, ..] | [0x30, _, 0x30, _, 6, ..]
+    )
+}
+
+impl Block {
+    /// `part` is the text from the label to the next block.
+    fn parse(part: &str, number: usize) -> Result<Self, Error> {
+        let damaged = Error::Damaged(number);
+        let (label, rest) = part.split_once("-----").ok_or(damaged)?;
+        let (body, after) = rest
+            .split_once(&format!("-----END {label}"))
+            .ok_or(damaged)?;
+        if after.contains("-----END ") {
+            return Err(Error::Damaged(number + 1));
+        }
+        match label {
+            PKCS7 => Err(Error::Pkcs7),
+            "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => Err(Error::OtherCertificate(number)),
+            _ if body.contains("4,ENCRYPTED") => Err(Error::Passphrase),
+            _ => Ok(Self {
+                label: label.to_owned(),
+                der: decode_base64(body).ok_or(damaged)?,
+            }),
+        }
+    }
+}
+
+fn decode_base64(text: &str) -> Option<Zeroizing<Vec<u8>>> {
+    let text: Zeroizing<String> = Zeroizing::new(text.split_whitespace().collect());
+    let bytes = STANDARD_NO_PAD.decode(text.trim_end_matches('='));
+    bytes.ok().map(Zeroizing::new)
+}
+
+/// The content of the DER sequence at the beginning, and what follows it.
+fn split_sequence(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    match bytes {
+        [0x30, length @ 0..=0x7f, rest @ ..] => rest.split_at_checked(usize::from(*length)),
+        [0x30, size @ 0x81..=0x83, rest @ ..] => {
+            let (length, rest) = rest.split_at_checked(usize::from(size & 0x7f))?;
+            let length = length
+                .iter()
+                .fold(0, |sum, byte| sum << 8 | usize::from(*byte));
+            rest.split_at_checked(length)
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE: &str = "-----BEGIN CERTIFICATE-----\nAAEC\n-----END CERTIFICATE-----";
+
+    fn count(text: &str) -> Result<usize, Error> {
+        Ok(Pem::parse(text)?.certificates()?.len())
+    }
+
+    #[test]
+    fn joined_files_keep_all_certificates() {
+        for between in ["", "\r\n", "\u{feff}", "\nsubject=CN=next\n  "] {
+            assert_eq!(count(&format!("{ONE}{between}{ONE}")), Ok(2), "{between:?}");
+        }
+        let disabled = ONE.replace('\n', "\n# ");
+        assert_eq!(count(&format!("# {disabled}\n{ONE}")), Ok(1));
+        let text = Pem::parse(&ONE.repeat(2)).unwrap().to_text();
+        assert_eq!(*text, format!("{ONE}\n{ONE}\n"));
+    }
+
+    #[test]
+    fn a_block_that_cannot_be_read_is_named() {
+        for (second, error) in [
+            (ONE[..34].to_owned(), Error::Damaged(2)),
+            (ONE[9..].to_owned(), Error::Damaged(2)),
+            (ONE.replace("AAEC", "A?EC"), Error::Damaged(2)),
+            (ONE.replace(CERTIFICATE, PKCS7), Error::Pkcs7),
+            (ONE.replace(" C", " TRUSTED C"), Error::OtherCertificate(2)),
+        ] {
+            assert_eq!(count(&format!("{ONE}\n{second}")), Err(error), "{second}");
+        }
+        assert_eq!(count("junk"), Err(Error::NoCertificate));
+    }
+
+    #[test]
+    fn der_is_recognised_by_its_structure() {
+        for (der, label) in [
+            (&[0x30, 4, 0x30, 0, 0x30, 0][..], Ok(CERTIFICATE)),
+            (&[0x30, 4, 0x30, 0, 3, 0], Ok(PUBLIC_KEY)),
+            (&[0x30, 4, 0x30, 0, 4, 0], Ok(ENCRYPTED_KEY)),
+            (&[0x30, 5, 2, 1, 0, 0x30, 0], Ok(PKCS8_KEY)),
+            (&[0x30, 5, 2, 1, 0, 2, 0], Ok(RSA_KEY)),
+            (&[0x30, 5, 2, 1, 3, 0x30, 0], Err(Error::Pkcs12)),
+            (&[0x30, 0x82, 3, 0, 0x30], Err(Error::Damaged(1))),
+        ] {
+            let found = Pem::from_der(der).map(|pem| pem.0[0].label.clone());
+            assert_eq!(found, label.map(str::to_owned), "{der:x?}");
+        }
+    }
+}
