@@ -24,7 +24,7 @@ const LIMITS: Limits = Limits {
 pub(super) struct Piece {
     pub(super) root: Element,
     /// Whether nothing is repeated at its start.
-    pub(super) is_first: bool,
+    is_first: bool,
     /// How many groups, the root and then always the first element, began in an earlier piece.
     pub(super) continued: usize,
     /// Length of the end tags that stand in a later piece.

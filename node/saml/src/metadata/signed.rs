@@ -1,78 +1,73 @@
 //! Verifies the signature over a document that is read in pieces.
 
-use aws_lc_rs::digest::{Context, SHA256, SHA384, SHA512};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use aws_lc_rs::digest::Context;
 
-use super::pieces::Piece;
+use super::pieces::{LENGTH, Piece, Pieces};
 use crate::keys::Certificate;
 use crate::namespace::SIGNATURE;
-use crate::signature::{Error, Form, Sha1, verify};
+use crate::signature::{Error, Reference, Sha1, is_signed, verify_reference};
 
 /// A signature whose maker is known, while the text that it covers is still coming.
 pub(super) struct Signed {
     context: Context,
     /// The same for the text with comments, which some products sign.
     with_comments: Option<Context>,
-    /// `PrefixList` of the signature.
-    prefixes: String,
-    /// In base64.
-    digest: String,
+    reference: Reference,
     signer: Certificate,
+    /// Whether a piece so far had the signature.
+    is_passed: bool,
 }
 
 impl Signed {
-    /// Takes the piece with the start of the root, where the signature is.
-    pub(super) fn new(first: &Piece, certificates: &[Certificate]) -> Result<Self, Error> {
-        let mut signer = Err(Error::NoCertificate);
+    /// Finds the signature of a text with this first piece. The schema wants it there, and some products append it.
+    pub(super) fn find(
+        text: &str,
+        first: &Piece,
+        certificates: &[Certificate],
+    ) -> Result<Self, Error> {
+        if is_signed(&first.root) {
+            return Self::new(first, certificates);
+        }
+        let mut pieces = Pieces::new(text, LENGTH).map_while(Result::ok);
+        let piece = pieces.find(|piece| is_signed(&piece.root));
+        Self::new(&piece.ok_or(Error::Unsigned)?, certificates)
+    }
+
+    fn new(piece: &Piece, certificates: &[Certificate]) -> Result<Self, Error> {
+        let mut refusal = Error::NoCertificate;
         for certificate in certificates {
             let one = std::slice::from_ref(certificate);
-            signer = match verify(&first.root, one, Sha1::Refused) {
-                // `Changed` comes after the check of the key: it made the signature. What it covers goes on in other
-                // pieces.
-                Ok(()) | Err(Error::Changed) => Ok(certificate.clone()),
-                Err(error) => Err(error),
-            };
-            if signer.is_ok() {
-                break;
+            match verify_reference(&piece.root, one, Sha1::Refused) {
+                Ok(reference) => {
+                    let context = Context::new(reference.method);
+                    return Ok(Self {
+                        with_comments: reference.form.comments.then(|| context.clone()),
+                        context,
+                        reference,
+                        signer: certificate.clone(),
+                        is_passed: false,
+                    });
+                }
+                Err(error) => refusal = error,
             }
         }
-        let signer = signer?;
-        let signature = first.root.required(SIGNATURE, "Signature")?;
-        let info = signature.required(SIGNATURE, "SignedInfo")?;
-        let reference = info.required(SIGNATURE, "Reference")?;
-        let transforms = reference.required(SIGNATURE, "Transforms")?;
-        let form = transforms.elements().last();
-        let form = Form::read(form.ok_or(Error::Algorithm)?, "Transform")?;
-        let method = reference.required(SIGNATURE, "DigestMethod")?;
-        let method = match method.required_attribute("Algorithm")? {
-            "http://www.w3.org/2001/04/xmlenc#sha256" => &SHA256,
-            "http://www.w3.org/2001/04/xmldsig-more#sha384" => &SHA384,
-            "http://www.w3.org/2001/04/xmlenc#sha512" => &SHA512,
-            _ => return Err(Error::Algorithm),
-        };
-        let digest = reference.required(SIGNATURE, "DigestValue")?.text()?;
-        Ok(Self {
-            context: Context::new(method),
-            with_comments: form.comments.then(|| Context::new(method)),
-            prefixes: form.prefixes.join(" "),
-            digest: digest.split_ascii_whitespace().collect(),
-            signer,
-        })
+        Err(refusal)
     }
 
     /// Takes each piece in order, also the first.
     pub(super) fn add(&mut self, piece: &Piece) -> Result<(), Error> {
-        let prefixes: Vec<&str> = self.prefixes.split_ascii_whitespace().collect();
-        let signature = match piece.is_first {
-            true => piece.root.child(SIGNATURE, "Signature")?,
-            false => None,
+        let signature = piece.root.child(SIGNATURE, "Signature")?;
+        if signature.is_some() && std::mem::replace(&mut self.is_passed, true) {
+            return Err(Error::Shape("the document has two signatures"));
+        }
+        let prefixes = self.reference.form.prefixes();
+        let update = |context: &mut Context, comments| {
+            context.update(self.reference.before(&piece.root).as_bytes());
+            context.update(piece.canonical(&prefixes, signature, comments).as_bytes());
         };
-        let text = piece.canonical(&prefixes, signature, false);
-        self.context.update(text.as_bytes());
+        update(&mut self.context, false);
         if let Some(context) = &mut self.with_comments {
-            let text = piece.canonical(&prefixes, signature, true);
-            context.update(text.as_bytes());
+            update(context, true);
         }
         Ok(())
     }
@@ -80,7 +75,7 @@ impl Signed {
     /// Returns who signed, if the pieces were the signed document.
     pub(super) fn finish(self) -> Result<Certificate, Error> {
         let mut contexts = std::iter::once(self.context).chain(self.with_comments);
-        if contexts.any(|context| STANDARD.encode(context.finish()) == self.digest) {
+        if contexts.any(|context| context.finish().as_ref() == self.reference.digest) {
             Ok(self.signer)
         } else {
             Err(Error::Changed)

@@ -147,7 +147,9 @@ pub(super) fn pass_whole(
     if !is_part(&first.root) {
         return Err(Error::Kind);
     }
-    let signed = trust.certificates.map(|keys| Signed::new(&first, keys));
+    let signed = trust
+        .certificates
+        .map(|keys| Signed::find(&decoded, &first, keys));
     let mut signed = signed.transpose()?;
     let validity = Validity::read(&first.root, Validity::default())?;
     let stamp = Stamp::new(text, &first.root, validity)?;

@@ -1,9 +1,10 @@
 //! The algorithms by their URIs, and the operations of the cryptographic library behind them.
 
-use aws_lc_rs::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA384, SHA512};
+use aws_lc_rs::digest::{self, SHA1_FOR_LEGACY_USE_ONLY, SHA224, SHA256, SHA384, SHA512};
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY,
     RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_2048_8192_SHA384, RSA_PKCS1_2048_8192_SHA512,
+    RSA_PSS_2048_8192_SHA256, RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512,
     UnparsedPublicKey, VerificationAlgorithm,
 };
 
@@ -37,7 +38,9 @@ impl Sha1 {
 pub(super) fn digest_method(uri: &str, sha1: Sha1) -> Result<&'static digest::Algorithm, Error> {
     match uri {
         DIGEST_SHA256 => Ok(&SHA256),
-        "http://www.w3.org/2001/04/xmldsig-more#sha384" => Ok(&SHA384),
+        "http://www.w3.org/2001/04/xmldsig-more#sha224" => Ok(&SHA224),
+        "http://www.w3.org/2001/04/xmldsig-more#sha384"
+        | "http://www.w3.org/2001/04/xmlenc#sha384" => Ok(&SHA384),
         "http://www.w3.org/2001/04/xmlenc#sha512" => Ok(&SHA512),
         "http://www.w3.org/2000/09/xmldsig#sha1" => {
             sha1.check().map(|()| &SHA1_FOR_LEGACY_USE_ONLY)
@@ -59,6 +62,15 @@ impl Method {
             RSA_SHA256 => &[&RSA_PKCS1_2048_8192_SHA256],
             "http://www.w3.org/2001/04/xmldsig-more#rsa-sha384" => &[&RSA_PKCS1_2048_8192_SHA384],
             "http://www.w3.org/2001/04/xmldsig-more#rsa-sha512" => &[&RSA_PKCS1_2048_8192_SHA512],
+            "http://www.w3.org/2007/05/xmldsig-more#sha256-rsa-MGF1" => {
+                &[&RSA_PSS_2048_8192_SHA256]
+            }
+            "http://www.w3.org/2007/05/xmldsig-more#sha384-rsa-MGF1" => {
+                &[&RSA_PSS_2048_8192_SHA384]
+            }
+            "http://www.w3.org/2007/05/xmldsig-more#sha512-rsa-MGF1" => {
+                &[&RSA_PSS_2048_8192_SHA512]
+            }
             "http://www.w3.org/2000/09/xmldsig#rsa-sha1" => {
                 sha1.check()?;
                 &[&RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY]

@@ -1,12 +1,14 @@
 //! A signature over the element that it is in.
 //!
-//! Exactly one form is accepted: a direct child of the signed element, with one reference to that element, the two
-//! transforms that SAML prescribes, with or without comments, and no other element with the same ID. Everything that
-//! moves signed content to another place breaks this form.
+//! A signature is a direct child of the signed element, and has one reference, to that element. No other element has the same
+//! ID. The transforms remove the signature and make the text canonical, and do nothing else.
+//!
+//! *Security*: a reference is never resolved. The digest is always that of the element that the caller uses, so signed
+//! content in another place proves nothing.
 
 use std::collections::HashSet;
 
-use aws_lc_rs::digest::{Context, SHA256, digest};
+use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
@@ -14,8 +16,13 @@ use super::Error;
 use super::algorithm::{DIGEST_SHA256, Method, Sha1, digest_method, sign_bytes, signature_method};
 use crate::keys::{Certificate, Credential};
 use crate::namespace::{EXCLUSIVE, SIGNATURE};
-use crate::xml::{Draft, Element, Writer, canonical, canonical_with_comments};
+use crate::xml::{ALL_PREFIXES, Draft, Element, Writer, canonical, canonical_with_comments};
 
+/// Canonical XML 1.0 and 1.1. They differ only in the attributes that an element inherits.
+const INCLUSIVE: [&str; 2] = [
+    "http://www.w3.org/TR/2001/REC-xml-c14n-20010315",
+    "http://www.w3.org/2006/12/xml-c14n11",
+];
 /// What the name of a canonical form ends with that has comments.
 const WITH_COMMENTS: &str = "WithComments";
 const ENVELOPED: &str = "http://www.w3.org/2000/09/xmldsig#enveloped-signature";
@@ -101,6 +108,35 @@ pub fn is_signed(element: &Element) -> bool {
 ///
 /// [`Error::Unsigned`] if there is no signature, and others if it does not count.
 pub fn verify(root: &Element, certificates: &[Certificate], sha1: Sha1) -> Result<(), Error> {
+    let reference = verify_reference(root, certificates, sha1)?;
+    let signature = root.child(SIGNATURE, "Signature")?;
+    let is_digest = |text: &str| {
+        let mut context = Context::new(reference.method);
+        context.update(reference.before(root).as_bytes());
+        context.update(text.as_bytes());
+        context.finish().as_ref() == reference.digest
+    };
+    let prefixes = reference.form.prefixes();
+    // The standard leaves comments out of what an ID refers to, whatever the name of the form says. Some products sign them
+    // all the same. Nothing that is read depends on them.
+    if is_digest(&canonical(root, &prefixes, signature))
+        || (reference.form.comments
+            && is_digest(&canonical_with_comments(root, &prefixes, signature)))
+    {
+        Ok(())
+    } else {
+        Err(Error::Changed)
+    }
+}
+
+/// Verifies who made the signature of an element, and that it refers to this element.
+///
+/// *Security*: the element may have been changed. The caller compares its digest with that of the reference.
+pub(crate) fn verify_reference(
+    root: &Element,
+    certificates: &[Certificate],
+    sha1: Sha1,
+) -> Result<Reference, Error> {
     let signature = root.child(SIGNATURE, "Signature")?.ok_or(Error::Unsigned)?;
     let (info, value) = match children(signature).as_slice() {
         [info, value] => (*info, *value),
@@ -116,68 +152,77 @@ pub fn verify(root: &Element, certificates: &[Certificate], sha1: Sha1) -> Resul
     let [canonicalization, method, reference] = exactly(info)?;
     let form = Form::read(canonicalization, "CanonicalizationMethod")?;
     let method = Method::new(algorithm(method, "SignatureMethod")?, sha1)?;
-    let reference = Reference::read(reference, sha1)?;
-    let id = root
-        .attribute("ID")
-        .ok_or(Error::Shape("the signed element has no ID"))?;
-    if reference.uri.strip_prefix('#') != Some(id) {
-        return Err(Error::Shape(
-            "Reference does not name the element that it is in",
-        ));
-    }
+    let reference = Reference::read(reference, root, sha1)?;
     check_ids(root.all())?;
     let text = if form.comments {
-        canonical_with_comments(info, &form.prefixes, None)
+        canonical_with_comments(info, &form.prefixes(), None)
     } else {
-        canonical(info, &form.prefixes, None)
+        canonical(info, &form.prefixes(), None)
     };
     method.verify(text.as_bytes(), &decode(value)?, certificates)?;
-    let is_digest =
-        |text: &str| digest(reference.method, text.as_bytes()).as_ref() == reference.digest;
-    let Form { prefixes, comments } = &reference.form;
-    // The standard leaves comments out of what an ID refers to, whatever the name of the form says. Some products sign them
-    // all the same. Nothing that is read depends on them.
-    if is_digest(&canonical(root, prefixes, Some(signature)))
-        || (*comments && is_digest(&canonical_with_comments(root, prefixes, Some(signature))))
-    {
-        Ok(())
-    } else {
-        Err(Error::Changed)
-    }
+    Ok(reference)
 }
 
-/// A canonical form: exclusive XML.
-pub(crate) struct Form<'a> {
-    pub(crate) prefixes: Vec<&'a str>,
+/// A canonical form.
+pub(crate) struct Form {
+    prefixes: Vec<String>,
     /// Whether its name says that it has comments.
     pub(crate) comments: bool,
 }
 
-struct Reference<'a> {
-    uri: &'a str,
-    form: Form<'a>,
-    method: &'static aws_lc_rs::digest::Algorithm,
-    digest: Vec<u8>,
+/// What a signature says about the signed text.
+pub(crate) struct Reference {
+    /// Whether it names the document, and not the ID of an element.
+    is_document: bool,
+    pub(crate) form: Form,
+    pub(crate) method: &'static aws_lc_rs::digest::Algorithm,
+    pub(crate) digest: Vec<u8>,
 }
 
-impl<'a> Reference<'a> {
-    fn read(reference: &'a Element, sha1: Sha1) -> Result<Self, Error> {
+impl Reference {
+    /// What the digest covers before the signed element.
+    pub(crate) fn before<'a>(&self, signed: &'a Element) -> &'a str {
+        let prolog = signed.prolog().filter(|_| self.is_document);
+        prolog.unwrap_or_default()
+    }
+
+    fn read(reference: &Element, signed: &Element, sha1: Sha1) -> Result<Self, Error> {
         expect(reference, "Reference")?;
         let [transforms, method, value] = exactly(reference)?;
         expect(transforms, "Transforms")?;
         expect(value, "DigestValue")?;
-        let [enveloped, canonicalization] = exactly(transforms)?;
+        let (enveloped, form) = match *children(transforms) {
+            // The default of XML signatures.
+            [enveloped] => (enveloped, Form::inclusive(false)),
+            [enveloped, form] => (enveloped, Form::read(form, "Transform")?),
+            _ => return Err(Error::Shape("Transforms needs one or two transforms")),
+        };
         if algorithm(enveloped, "Transform")? != ENVELOPED {
             return Err(Error::Shape(
                 "the first Transform must be enveloped-signature",
             ));
         }
+        let uri = reference.required_attribute("URI")?.trim();
+        let is_document = signed.prolog().is_some() && ["", "#xpointer(/)"].contains(&uri);
+        if !is_document && signed.value("ID").is_none_or(|id| id_in(uri) != Some(id)) {
+            return Err(Error::Shape(
+                "Reference does not name the element that it is in",
+            ));
+        }
         Ok(Self {
-            uri: reference.required_attribute("URI")?,
-            form: Form::read(canonicalization, "Transform")?,
+            is_document,
+            form,
             method: digest_method(algorithm(method, "DigestMethod")?, sha1)?,
             digest: decode(value)?,
         })
+    }
+}
+
+/// The ID in `#ID` or `#xpointer(id('ID'))`.
+fn id_in(uri: &str) -> Option<&str> {
+    match uri.strip_prefix("#xpointer(id(") {
+        Some(rest) => Some(rest.strip_suffix("))")?.trim_matches(['\'', '"'])),
+        None => uri.strip_prefix('#'),
     }
 }
 
@@ -204,27 +249,42 @@ fn algorithm<'a>(element: &'a Element, name: &str) -> Result<&'a str, Error> {
     if element.elements().next().is_some() {
         return Err(Error::Shape("an algorithm has parameters"));
     }
-    Ok(element.required_attribute("Algorithm")?)
+    Ok(element.required_attribute("Algorithm")?.trim())
 }
 
-impl<'a> Form<'a> {
-    /// Reads an element that names exclusive canonical XML, the only form that is accepted.
-    pub(crate) fn read(element: &'a Element, name: &str) -> Result<Self, Error> {
+impl Form {
+    /// The inclusive prefixes, as [`canonical`] takes them.
+    pub(crate) fn prefixes(&self) -> Vec<&str> {
+        self.prefixes.iter().map(String::as_str).collect()
+    }
+
+    fn inclusive(comments: bool) -> Self {
+        Self {
+            prefixes: vec![ALL_PREFIXES.to_owned()],
+            comments,
+        }
+    }
+
+    /// Reads an element that names a canonical form.
+    fn read(element: &Element, name: &str) -> Result<Self, Error> {
         expect(element, name)?;
-        let algorithm = element.required_attribute("Algorithm")?;
-        let after = algorithm.strip_prefix(EXCLUSIVE.uri);
-        let comments = match after {
-            Some("") => false,
-            Some(WITH_COMMENTS) => true,
-            _ => return Err(Error::Shape("the canonical form must be exclusive XML")),
-        };
+        let algorithm = element.required_attribute("Algorithm")?.trim();
+        let plain = algorithm.strip_suffix(WITH_COMMENTS);
+        let (comments, plain) = (plain.is_some(), plain.unwrap_or(algorithm));
+        let is_inclusive = INCLUSIVE.contains(&plain.trim_end_matches('#'));
+        if !is_inclusive && plain != EXCLUSIVE.uri {
+            return Err(Error::Shape("an algorithm is not canonical XML"));
+        }
         let prefixes = match children(element).as_slice() {
+            [] if is_inclusive => return Ok(Self::inclusive(comments)),
             [] => None,
-            [list] if list.is(EXCLUSIVE, "InclusiveNamespaces") => list.attribute("PrefixList"),
+            [list] if !is_inclusive && list.is(EXCLUSIVE, "InclusiveNamespaces") => {
+                list.attribute("PrefixList")
+            }
             _ => return Err(Error::Shape("an algorithm has unknown parameters")),
         };
         let prefixes = prefixes.unwrap_or("").split_ascii_whitespace();
-        let prefixes: Vec<&str> = prefixes.take(PREFIXES + 1).collect();
+        let prefixes: Vec<String> = prefixes.take(PREFIXES + 1).map(str::to_owned).collect();
         if prefixes.len() > PREFIXES {
             return Err(Error::Shape("PrefixList is too long"));
         }
@@ -242,7 +302,7 @@ fn decode(element: &Element) -> Result<Vec<u8>, Error> {
 /// Fails if two of these elements have the same ID: a reference could then mean either.
 pub(crate) fn check_ids<'a>(elements: impl Iterator<Item = &'a Element>) -> Result<(), Error> {
     let mut seen = HashSet::new();
-    let mut ids = elements.filter_map(|element| element.attribute("ID"));
+    let mut ids = elements.filter_map(|element| element.value("ID"));
     match ids.all(|id| seen.insert(id)) {
         true => Ok(()),
         false => Err(Error::Shape("two elements have the same ID")),

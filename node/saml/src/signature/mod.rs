@@ -12,7 +12,7 @@ mod tests;
 pub use algorithm::Sha1;
 pub use detached::Detached;
 pub(crate) use detached::{method_of, sign_query, sign_text};
-pub(crate) use enveloped::{Form, check_ids};
+pub(crate) use enveloped::{Reference, check_ids, verify_reference};
 pub use enveloped::{is_signed, sign, verify};
 
 use crate::xml;

@@ -93,14 +93,14 @@ fn every_change_is_noticed() {
 #[test]
 fn a_reference_names_nothing_but_its_own_element() {
     for uri in [
-        "",
         "#",
         "#_r2",
         "_r1",
         "etc/passwd",
         "file:///dev/zero",
         "http://127.0.0.1/",
-        "#xpointer(id('_r1'))",
+        "#xpointer(id('_r2'))",
+        "#xpointer(//*)",
     ] {
         shape(changed("URI=\"#_r1\"", &format!("URI=\"{uri}\"")));
     }
@@ -127,10 +127,44 @@ fn other_transforms_are_refused() {
         "<ds:Transform Algorithm=\"http://www.w3.org/TR/1999/REC-xslt-19991116\"/></ds:Transforms>",
     ));
     let inclusive = "http://www.w3.org/TR/2001/REC-xml-c14n-20010315";
+    let exclusive = "http://www.w3.org/2001/10/xml-exc-c14n#";
+    assert_eq!(
+        check(&RSA.replace(exclusive, inclusive)),
+        Err(Error::Invalid)
+    );
     shape(check(&RSA.replace(
-        "http://www.w3.org/2001/10/xml-exc-c14n#",
-        inclusive,
+        exclusive,
+        "http://www.w3.org/2000/09/xmldsig#base64",
     )));
+}
+
+#[test]
+fn every_usual_signature_over_the_whole_document_is_verified() {
+    for text in sample!("signatures.txt").split("\n\n") {
+        assert_eq!(check(text), Ok(()), "{text}");
+        let changed = text.replace("/acs", "/other");
+        assert_eq!(check(&changed), Err(Error::Changed), "{text}");
+    }
+}
+
+#[test]
+fn a_reference_to_the_document_covers_only_a_root() {
+    let mut samples = sample!("signatures.txt").split("\n\n");
+    let text = samples.next().unwrap();
+    let outer = parse(&format!("<outer>{text}</outer>"));
+    assert_eq!(verify(&outer, &[sp()], Sha1::Refused), Err(Error::Unsigned));
+    shape(verify(
+        outer.elements().next().unwrap(),
+        &[sp()],
+        Sha1::Refused,
+    ));
+    // The signature at a forged root, with the signed document inside.
+    let start = text.find("<ds:Signature").unwrap();
+    let end = text.find("<SPSSODescriptor").unwrap();
+    let signature = &text[start..end];
+    let wrapped = format!("<outer>{signature}{}</outer>", text.replace(signature, ""));
+    assert_eq!(check(&wrapped), Err(Error::Changed));
+    assert_eq!(check(&format!("<?added?>{text}")), Err(Error::Changed));
 }
 
 #[test]

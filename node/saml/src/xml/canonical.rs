@@ -1,8 +1,14 @@
-//! Exclusive canonical XML 1.0: the bytes that a signature covers.
+//! Canonical XML, exclusive and inclusive: the bytes that a signature covers.
+//!
+//! The inclusive form does not inherit attributes such as `xml:lang` from outside the element. A signature that covers such
+//! an attribute does not verify.
 
 use super::Element;
 use super::characters::{Escape, escape};
 use super::element::{Comment, Node};
+
+/// Among the inclusive prefixes, this selects the inclusive form. It has a blank, so no `PrefixList` can contain it.
+pub(crate) const ALL_PREFIXES: &str = "all prefixes";
 
 /// The canonical text of an element and everything in it but comments. It cannot fail, so there is never an empty text to
 /// sign.
@@ -126,12 +132,15 @@ impl<'a> Output<'a> {
                 needed.push((&attribute.name.prefix, &attribute.name.uri));
             }
         }
-        if outermost {
+        let is_inclusive = self.inclusive.contains(&ALL_PREFIXES);
+        if outermost && is_inclusive {
+            needed.extend(element.scope.visible().map(|b| (&*b.prefix, &*b.uri)));
+        } else if outermost {
             let listed = self.inclusive.iter().filter_map(|p| element.scope.find(p));
             needed.extend(listed.map(|b| (&*b.prefix, &*b.uri)));
         } else if element.declares {
             let listed = element.scope.own().iter();
-            let listed = listed.filter(|b| self.inclusive.contains(&&*b.prefix));
+            let listed = listed.filter(|b| is_inclusive || self.inclusive.contains(&&*b.prefix));
             needed.extend(listed.map(|b| (&*b.prefix, &*b.uri)));
         }
         needed.retain(|(prefix, uri)| *prefix != "xml" && self.current(prefix) != *uri);

@@ -76,6 +76,8 @@ pub struct Element {
     pub(super) nodes: Vec<Node>,
     /// In their order.
     pub(super) comments: Vec<Comment>,
+    /// Only a root has it: the canonical text of the processing instructions before it.
+    pub(super) prolog: Option<Box<str>>,
 }
 
 impl Element {
@@ -97,6 +99,17 @@ impl Element {
     /// The value of an attribute without a prefix, as nearly all attributes of SAML are.
     pub fn attribute(&self, name: &str) -> Option<&str> {
         self.attribute_of("", name)
+    }
+
+    /// The value of an optional attribute without the white space around it. Many products write an empty value for none.
+    pub(crate) fn value(&self, name: &str) -> Option<&str> {
+        let value = self.attribute(name)?.trim_matches(SPACE);
+        (!value.is_empty()).then_some(value)
+    }
+
+    /// What a signature over the whole document covers before this element; `None` if it is not the root.
+    pub(crate) fn prolog(&self) -> Option<&str> {
+        self.prolog.as_deref()
     }
 
     /// The value of an attribute of a namespace, such as `xml:lang`.

@@ -1,4 +1,4 @@
-//! XML as SAML needs it: a bounded reader, exclusive canonical XML, and a writer.
+//! XML as SAML needs it: a bounded reader, canonical XML, and a writer.
 //!
 //! ```
 //! use castor_saml::xml::{Draft, Limits, Namespace, canonical, read};
@@ -36,6 +36,6 @@ pub use limits::Limits;
 pub use read::read;
 pub use write::{Attributes, Draft, Writer};
 
-pub(crate) use canonical::canonical_with_comments;
+pub(crate) use canonical::{ALL_PREFIXES, canonical_with_comments};
 pub(crate) use characters::{is_name_token, one_line, truth};
 pub(crate) use read::read_inside;

@@ -70,6 +70,7 @@ struct Tree<'a> {
     /// The elements whose end is still to come, the root first.
     open: Vec<Element>,
     root: Option<Element>,
+    prolog: String,
 }
 
 impl<'a> Tree<'a> {
@@ -80,6 +81,7 @@ impl<'a> Tree<'a> {
             outermost,
             open: Vec::new(),
             root: None,
+            prolog: String::new(),
         }
     }
 
@@ -115,7 +117,10 @@ impl<'a> Tree<'a> {
             Event::Comment(text) => self.comment(&text.xml10_content()),
             Event::Decl(declaration) if at == 0 => check_declaration(&declaration),
             Event::Decl(_) => Err(malformed(at)),
-            Event::PI(_) if self.open.is_empty() && self.root.is_none() => Ok(()),
+            Event::PI(text) if self.open.is_empty() && self.root.is_none() => {
+                self.instruction(&text);
+                Ok(())
+            }
             Event::PI(_) => Err(Error::Instruction),
             Event::DocType(_) => Err(Error::Doctype),
             Event::Eof => Ok(()),
@@ -154,6 +159,15 @@ impl<'a> Tree<'a> {
             text: text.into(),
         });
         self.count()
+    }
+
+    /// Remembers a processing instruction before the root, such as a style sheet, for a signature that covers it.
+    fn instruction(&mut self, text: &str) {
+        let (target, data) = text.split_once(SPACE).unwrap_or((text, ""));
+        let data = data.trim_start_matches(SPACE);
+        let data = data.replace("\r\n", "\n").replace('\r', "\n");
+        let space = if data.is_empty() { "" } else { " " };
+        self.prolog.extend(["<?", target, space, &data, "?>\n"]);
     }
 
     fn outside(&self, at: u64) -> Error {
@@ -220,6 +234,7 @@ impl<'a> Tree<'a> {
             declares,
             nodes: Vec::new(),
             comments: Vec::new(),
+            prolog: self.open.is_empty().then(|| self.prolog.as_str().into()),
         })
     }
 

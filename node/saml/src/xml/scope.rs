@@ -84,6 +84,13 @@ impl Scope {
         None
     }
 
+    /// The declarations that apply. One that hides another comes twice.
+    pub(super) fn visible(&self) -> impl Iterator<Item = &Binding> {
+        let scopes = std::iter::successors(Some(self), |scope| scope.parent.as_deref());
+        let all = scopes.flat_map(|scope| &scope.own);
+        all.filter_map(|binding| self.find(&binding.prefix))
+    }
+
     /// What this element declares itself.
     pub(super) fn own(&self) -> &[Binding] {
         &self.own

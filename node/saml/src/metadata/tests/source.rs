@@ -9,8 +9,8 @@ use crate::metadata::pieces::{LENGTH, Pieces};
 use crate::metadata::{Error, LENGTH_MAX, METADATA, Metadata, Stamp, Trust, extract, read};
 use crate::namespace::SIGNATURE;
 use crate::signature::{self, sign};
-use crate::testdata::{idp, sp};
-use crate::xml::{self, Draft, Limits, Writer, canonical, canonical_with_comments};
+use crate::testdata::{idp, sample, sign_at, sp};
+use crate::xml::{self, ALL_PREFIXES, Draft, Limits, Writer, canonical, canonical_with_comments};
 
 const GROUP: &str = r#"EntitiesDescriptor xmlns="urn:oasis:names:tc:SAML:2.0:metadata""#;
 
@@ -71,6 +71,43 @@ fn a_signature_covers_all_pieces() {
     assert_eq!(read_signed(&added).unwrap_err(), changed);
     let (before, _) = before.rsplit_once("<md:EntityDescriptor").unwrap();
     assert_eq!(read_signed(&format!("{before}{end}")).unwrap_err(), changed);
+}
+
+#[test]
+fn a_publisher_may_use_every_usual_form_of_signature() {
+    let trust = Trust {
+        certificates: Some(&[sp()]),
+        ..anything()
+    };
+    for text in sample!("signatures.txt").split("\n\n") {
+        let found = read(text.as_bytes(), &trust, |_| true).expect(text);
+        assert!(found.entities["sp"].is_ok());
+        let changed = text.replace("/acs", "/other");
+        let refused = read(changed.as_bytes(), &trust, |_| true).unwrap_err();
+        assert_eq!(refused, Error::Signature(signature::Error::Changed));
+    }
+}
+
+#[test]
+fn a_signature_may_stand_at_the_end_of_a_long_document_but_only_once() {
+    let entities: String = (0..500)
+        .map(|n| small(&format!("urn:example:{n}"), ""))
+        .collect();
+    assert!(entities.len() > 2 * LENGTH);
+    let text = group("ID='_1'", &format!("<!--first-->{entities}<!--_1-->"));
+    let text = sign_at(&text, "_1", &idp());
+    assert!(read_signed(&text).unwrap().entities["urn:example:7"].is_ok());
+    let changed = read_signed(&text.replace("example:8\"", "example:x\""));
+    assert_eq!(
+        changed.unwrap_err(),
+        Error::Signature(signature::Error::Changed)
+    );
+    let signature = &text[text.find("<ds:Signature").unwrap()..text.rfind('\n').unwrap()];
+    let twice = read_signed(&text.replace("<!--first-->", signature));
+    assert!(matches!(
+        twice,
+        Err(Error::Signature(signature::Error::Shape(_)))
+    ));
 }
 
 #[test]
@@ -449,7 +486,7 @@ proptest! {
             parts.concat()
         );
         let whole = xml::read(text.as_bytes(), &Limits::METADATA).unwrap();
-        for prefixes in [&[][..], &["u", "#default"]] {
+        for prefixes in [&[][..], &["u", "#default"], &[ALL_PREFIXES]] {
             for (comments, expected) in [
                 (false, canonical(&whole, prefixes, None)),
                 (true, canonical_with_comments(&whole, prefixes, None)),
