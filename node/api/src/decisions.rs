@@ -62,6 +62,7 @@ rules! {
     NoSalt = "no_salt": "it needs a salt, and the definition has no persistentIdGenerator",
     Malformed = "malformed": "it must be one value of letters, digits, `=` and `-` with a scope, and is not",
     NoStudentIdentifier = "no_student_identifier": "none of its values is a European Student Identifier",
+    NoRequestedValue = "no_requested_value": "the service requests only values that the user does not have",
     Withheld = "withheld": "the policy withholds it",
     Filtered = "filtered": "the attributeFilter of the policy leaves no value",
     Unverified = "unverified": "the application claims {detail}, and no signature of a federation confirms that",

@@ -80,6 +80,9 @@ pub struct SamlTrial {
     /// The ids of the definitions that cover the entity id, but whose metadata does not have it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub passed_over: Vec<i64>,
+    /// Why the assertion is not encrypted although the service has a key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The name of a person in a SAML response, if the request wants no special one.

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use tokio::sync::watch;
 
 use castor_api::saml::Application;
+use castor_services::saml::MetadataSource;
 
 /// How long a URL is left alone after an attempt.
 pub(crate) const PAUSE: Duration = Duration::from_secs(60);
@@ -40,6 +41,8 @@ struct Attempt {
     /// Whether it was about an application that the cluster had not met.
     is_stranger: bool,
     is_fruitless: bool,
+    /// Why it has failed.
+    failure: Option<String>,
     ended: watch::Receiver<()>,
 }
 
@@ -130,6 +133,7 @@ impl Attempts {
             pause: waits.then_some(pace.first),
             is_stranger: pace.is_stranger,
             is_fruitless: true,
+            failure: None,
             ended,
         };
         last.insert(url.to_owned(), attempt);
@@ -145,6 +149,17 @@ impl Attempts {
         let inner = self.lock();
         let failed = inner.failures.get(source);
         failed.is_some_and(|failed| !failed.failure.is_refusal)
+    }
+
+    /// Why the last attempt at a URL has failed. During an outage, the limit for strangers keeps most URLs from being asked:
+    /// for these, the last failure of their source stands in.
+    pub(crate) fn failure(&self, source: &MetadataSource, url: &str) -> Option<String> {
+        let inner = self.lock();
+        if let Some(attempt) = inner.last.get(url).filter(|one| !one.is_running()) {
+            return attempt.failure.clone();
+        }
+        let failure = &inner.failures.get(&source.to_string())?.failure;
+        (!failure.is_refusal).then(|| failure.why.clone())
     }
 
     /// The URLs that are on their way.
@@ -165,6 +180,7 @@ impl Attempts {
         if let Some(attempt) = inner.last.get_mut(url) {
             attempt.at = now;
             attempt.is_fruitless = outcome != Ok(Outcome::Fetched);
+            attempt.failure = outcome.as_ref().err().map(|failure| failure.why.clone());
             if let Ok(Outcome::Unknown(pause)) = outcome {
                 attempt.pause = Some(pause);
             }

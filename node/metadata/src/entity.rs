@@ -8,7 +8,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use castor_saml::metadata::{Error, ServiceProvider, Validity};
+use castor_saml::metadata::{
+    EncryptionSupport, EntityAttributes, Error, ServiceProvider, Validity,
+};
 use castor_saml::xml::{Element, canonical};
 use jiff::Timestamp;
 
@@ -38,6 +40,14 @@ impl Entity {
         }
     }
 
+    /// What its metadata says about encryption. Reads no text.
+    pub(crate) fn encryption_support(&self) -> Option<EncryptionSupport> {
+        match self {
+            Self::Plain(provider) => Some(provider.encryption_support()),
+            Self::Compressed(blocks, number) => Some(blocks.places.get(*number)?.encryption),
+        }
+    }
+
     pub(crate) fn provider(&self) -> Result<Arc<ServiceProvider>, Error> {
         match self {
             Self::Plain(provider) => Ok(Arc::clone(provider)),
@@ -62,6 +72,9 @@ struct EntitySpan {
     range: Range<usize>,
     validity: Validity,
     registrar: Option<String>,
+    group_attributes: Vec<Arc<EntityAttributes>>,
+    /// For the list of all services, which must not read each of them again.
+    encryption: EncryptionSupport,
 }
 
 impl Blocks {
@@ -76,7 +89,12 @@ impl Blocks {
         let (block, length) = self.compressed.get(place.block)?;
         let block = zstd::bulk::decompress(block, *length).ok()?;
         let text = block.get(place.range.clone())?;
-        let read = ServiceProvider::read_again(text, place.validity, place.registrar.clone());
+        let read = ServiceProvider::read_again(
+            text,
+            place.validity,
+            place.registrar.clone(),
+            place.group_attributes.clone(),
+        );
         let provider = Arc::new(read.ok()?);
         slot.store(Some(Arc::new((number, Arc::clone(&provider)))));
         Some(provider)
@@ -106,7 +124,9 @@ impl Compressing {
             block: self.compressed.len(),
             range: start..self.open.len(),
             validity: service.validity,
+            encryption: service.encryption_support(),
             registrar: service.registrar,
+            group_attributes: service.group_attributes,
         });
         if self.open.len() >= BLOCK {
             self.close();

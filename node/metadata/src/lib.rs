@@ -39,6 +39,9 @@ pub use network::Network;
 use state::{Conditions, State};
 use twins::Twins;
 
+/// An entity id that only a definition for all services covers.
+const STRANGER: &str = "https://sp.invalid/sp";
+
 /// An application that speaks SAML.
 #[derive(Clone, Debug)]
 pub struct Application {
@@ -117,6 +120,41 @@ pub enum Unknown {
     /// The copy is old, and its server may have a newer one.
     #[error("the server of its metadata has to be asked again")]
     Old,
+    /// There is no valid copy, and the query server gave none. A later login may work.
+    #[error("the metadata query server {server} failed: {why}")]
+    Unavailable { server: String, why: String },
+}
+
+impl Unknown {
+    /// Whether the next definition is tried after this result of `service`.
+    ///
+    /// *Security*: a definition for certain services may have stricter rules than the next one, so these services stay
+    /// closed while its metadata is broken. That of a federation covers the services of all other federations, too.
+    pub fn tries_next(&self, service: &RegisteredService) -> bool {
+        match self {
+            Self::Elsewhere | Self::Unavailable { .. } => true,
+            Self::Metadata(_) => {
+                service.release.federations().next().is_some()
+                    || service.covers(STRANGER) == Ok(true)
+            }
+            Self::Definition | Self::NotRead | Self::Old => false,
+        }
+    }
+
+    /// Of two reasons, the one that explains more.
+    fn or(self, later: Self) -> Self {
+        let weight = |unknown: &Self| match unknown {
+            Self::Definition => 0,
+            Self::Elsewhere => 1,
+            Self::Metadata(_) | Self::NotRead | Self::Old => 2,
+            Self::Unavailable { .. } => 3,
+        };
+        if weight(&later) > weight(&self) {
+            later
+        } else {
+            self
+        }
+    }
 }
 
 /// The definitions for an entity id, in the order in which they count.
@@ -245,7 +283,7 @@ impl Providers {
             }
             let named = services.iter().filter_map(|one| Single::of_service(one));
             let state = State {
-                definitions: services.iter().map(|service| service.id).collect(),
+                definitions: services.clone(),
                 named: named.map(|one| one.entity_id().to_owned()).collect(),
                 ..state.read_under(conditions, before)
             };
@@ -315,7 +353,7 @@ impl Providers {
         for registered in older.into_iter().chain(definitions(services, entity_id)) {
             match self.of(&registered, entity_id, now) {
                 // Another definition may be for the same entity ids and other metadata.
-                Err(Unknown::Elsewhere) => why = Unknown::Elsewhere,
+                Err(unknown) if unknown.tries_next(&registered) => why = why.or(unknown),
                 found => return found,
             }
         }
@@ -334,19 +372,35 @@ impl Providers {
             return Err(Unknown::Elsewhere);
         }
         let known = self.0.known.load();
+        let mut why = Unknown::Elsewhere;
         for feed in Feed::all_of(&terms) {
             let state = known.get(&feed).ok_or(Unknown::NotRead)?;
-            if let Some(provider) = state.find(&feed, entity_id, now)? {
-                return Ok(Application {
-                    registered: Arc::clone(registered),
-                    terms,
-                    provider,
-                    is_verified: feed.signature.is_some(),
-                    fetched: state.copy_of(&feed, entity_id).map(Copy::fetched),
-                });
-            }
+            let copy = state.copy_of(&feed, entity_id);
+            let unknown = match state.find(&feed, entity_id, now) {
+                Ok(Some(provider)) => {
+                    return Ok(Application {
+                        registered: Arc::clone(registered),
+                        terms,
+                        provider,
+                        is_verified: feed.signature.is_some(),
+                        fetched: copy.map(Copy::fetched),
+                    });
+                }
+                Err(unknown) if copy.is_some_and(|copy| !copy.has_ended(now)) => unknown,
+                Err(unknown) => self.outage(&feed, entity_id).unwrap_or(unknown),
+                Ok(None) => self.outage(&feed, entity_id).unwrap_or(Unknown::Elsewhere),
+            };
+            why = why.or(unknown);
         }
-        Err(Unknown::Elsewhere)
+        Err(why)
+    }
+
+    /// Why a query server gave no answer about a service; `None` if it did, and for other sources.
+    fn outage(&self, feed: &Feed, entity_id: &str) -> Option<Unknown> {
+        let url = feed.url_of(entity_id).filter(|_| feed.is_asked())?;
+        let why = self.0.attempts.failure(&feed.source, &url)?;
+        let server = feed.source.to_string();
+        Some(Unknown::Unavailable { server, why })
     }
 
     /// An application whose definition may be a draft. Blocking.
@@ -385,6 +439,7 @@ fn read(
     entity_id: &str,
     now: Timestamp,
 ) -> Result<Option<Arc<ServiceProvider>>, Unknown> {
+    let mut why = Unknown::Elsewhere;
     for feed in Feed::all_of(terms) {
         let state = match &feed.source {
             MetadataSource::Path(path) => {
@@ -393,11 +448,13 @@ fn read(
             MetadataSource::Uploaded(uploaded) => feed.read_uploaded(&uploaded.text, None, now),
             MetadataSource::Url(_) | MetadataSource::Query(_) => return Ok(None),
         };
-        if let Some(provider) = state.find(&feed, entity_id, now)? {
-            return Ok(Some(provider));
+        match state.find(&feed, entity_id, now) {
+            Ok(None) => {}
+            Err(unknown) => why = why.or(unknown),
+            found => return found,
         }
     }
-    Err(Unknown::Elsewhere)
+    Err(why)
 }
 
 /// Does something that takes a while, and lets other requests go on meanwhile where the runtime has threads for them.

@@ -1,7 +1,7 @@
 //! What operators learn about metadata: the list of applications, what is wrong, and the times for metrics.
 
 use castor_api::saml::Application as Shown;
-use castor_services::saml::MetadataSource;
+use castor_services::saml::{EncryptionShortfall, MetadataSource};
 use castor_services::uploaded;
 use jiff::Timestamp;
 
@@ -38,12 +38,16 @@ impl Providers {
                 let problem = feed.usable(entity, now).err();
                 let ending = until.filter(|_| problem.is_none() && feed.is_by_hand());
                 let warning = ending.and_then(|until| uploaded::ending(until, now));
+                let usable = feed.usable(entity, now).ok();
+                let shortfall = usable.and_then(|entity| shortfall(state, entity_id, entity));
+                let warnings: Vec<_> = warning.into_iter().chain(shortfall).collect();
+                let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
                 let since = state.copy_of(feed, entity_id).map(Copy::fetched);
                 report.push(Shown {
                     entity_id: Some(entity_id.clone()),
                     source: Some(source.clone()),
                     since: Some(since.or(state.since).map(|since| since.to_string())),
-                    definitions: Some(state.definitions.clone()),
+                    definitions: Some(ids(state)),
                     valid_until: Some(until.map(|until| until.to_string())),
                     problem: problem.map(|error| error.to_string()),
                     warning: Some(warning),
@@ -95,6 +99,21 @@ impl Providers {
     }
 }
 
+fn ids(state: &State) -> Vec<i64> {
+    state.definitions.iter().map(|service| service.id).collect()
+}
+
+/// Why assertions for a service are not encrypted although it has a key, and its definition or its metadata wants that.
+fn shortfall(state: &State, entity_id: &str, entity: &Entity) -> Option<String> {
+    let support = entity.encryption_support().filter(|one| one.has_key)?;
+    let terms = state.definitions.iter().find_map(|service| {
+        let terms = service.saml.as_ref()?;
+        (service.covers(entity_id) == Ok(true) && terms.metadata.takes(entity_id)).then_some(terms)
+    })?;
+    let shortfall = terms.encryption.shortfall(support)?;
+    (shortfall != EncryptionShortfall::NotWanted).then(|| shortfall.to_string())
+}
+
 /// What is wrong with a source as a whole.
 fn problem_of(source: &MetadataSource, state: &State) -> Option<Shown> {
     let is_read = state.since.is_some() || !state.copies.is_empty();
@@ -108,7 +127,7 @@ fn problem_of(source: &MetadataSource, state: &State) -> Option<Shown> {
         },
         source: Some(source.to_string()),
         since: Some(state.since.map(|since| since.to_string())),
-        definitions: Some(state.definitions.clone()),
+        definitions: Some(ids(state)),
         ..Shown::default()
     })
 }

@@ -63,8 +63,8 @@ pub(crate) struct State {
     /// When a file or a definition was read last.
     pub(crate) since: Option<Timestamp>,
     pub(crate) conditions: Conditions,
-    /// The definitions that take entities from it.
-    pub(crate) definitions: Vec<i64>,
+    /// The definitions that take entities from it, in the order in which they are tried.
+    pub(crate) definitions: Vec<Arc<RegisteredService>>,
     /// The entity ids that have a definition of their own among these.
     pub(crate) named: Vec<String>,
 }

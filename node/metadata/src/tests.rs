@@ -186,7 +186,10 @@ fn services_of_a_long_text_are_the_same_as_those_of_a_short_one() {
         .collect();
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
     let registrar = "<md:Extensions><RegistrationInfo xmlns='urn:oasis:names:tc:SAML:metadata:rpi' \
-                     registrationAuthority='https://federation.example.org/'/></md:Extensions>";
+                     registrationAuthority='https://federation.example.org/'/>\
+                     <EntityAttributes xmlns='urn:oasis:names:tc:SAML:metadata:attribute'>\
+                     <Attribute xmlns='urn:oasis:names:tc:SAML:2.0:assertion' Name='category'>\
+                     <AttributeValue>a</AttributeValue></Attribute></EntityAttributes></md:Extensions>";
     let short = group(&ids, "https://a.example.org/?a&b", 5).into_text();
     let short = short.replacen('>', &format!(">{registrar}"), 1);
     let long = format!("{short}{}", " ".repeat(feed::LONG));
@@ -202,6 +205,7 @@ fn services_of_a_long_text_are_the_same_as_those_of_a_short_one() {
         assert_eq!(long(ids[number]), short(ids[number]));
     }
     assert!(long(ids[1]).registrar.is_some());
+    assert_eq!(long(ids[1]).entity_attribute("category").count(), 1);
     let first = long(ids[0]);
     assert!(Arc::ptr_eq(&first, &long(ids[0])), "it is read once");
     long(ids[256]);
@@ -244,6 +248,78 @@ fn a_broken_service_of_a_federation_is_a_problem_only_if_a_definition_names_it()
         problems.len() == 1 && problems[0].starts_with(WIKI),
         "{problems:?}"
     );
+}
+
+#[test]
+fn the_bad_file_of_one_federation_closes_no_service_of_another() {
+    let folder = tempfile::tempdir().unwrap();
+    let files = ["bad.xml", "good.xml"].map(|name| folder.path().join(name));
+    std::fs::write(&files[0], "<html>").unwrap();
+    std::fs::write(
+        &files[1],
+        group(&[WIKI], "https://a.example.org/", 5).text(),
+    )
+    .unwrap();
+    let [bad, good] = files.map(|file| format!("file:{}", file.display()));
+    let of = |id, covers: &str, place: &str| definition(id, covers, place, json!({}));
+    for (definitions, is_served) in [
+        (vec![of(1, ".+", &bad), of(2, ".+", &good)], true),
+        (vec![of(1, ".+", &format!("{bad},{good}"))], true),
+        // Its own definition may have stricter rules than that of the federation.
+        (vec![of(1, WIKI, &bad), of(2, ".+", &good)], false),
+    ] {
+        let (services, providers) = (Registry::new(snapshot(&definitions)), Providers::default());
+        providers.refresh(&services, now());
+        assert_eq!(
+            found(&providers, &services, WIKI).is_ok(),
+            is_served,
+            "{definitions:?}"
+        );
+        let other = found(&providers, &services, "https://other.example.org/").unwrap_err();
+        assert_eq!(other.to_string().contains("bad.xml"), is_served, "{other}");
+    }
+}
+
+#[test]
+fn the_list_names_a_service_whose_key_cannot_be_used() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("all.xml");
+    let certificate = Credential::read(SIGNER.0, SIGNER.1)
+        .unwrap()
+        .certificate()
+        .base64();
+    for (cipher, is_optional, padding, expected) in [
+        ("aes128-cbc", true, 0, ""),
+        ("tripledes-cbc", true, 0, "assertions are sent unencrypted"),
+        (
+            "tripledes-cbc",
+            true,
+            feed::LONG,
+            "assertions are sent unencrypted",
+        ),
+        ("tripledes-cbc", false, 0, "no assertion is sent"),
+    ] {
+        let key = format!(
+            "<md:KeyDescriptor><KeyInfo xmlns='http://www.w3.org/2000/09/xmldsig#'><X509Data>\
+             <X509Certificate>{certificate}</X509Certificate></X509Data></KeyInfo>\
+             <md:EncryptionMethod Algorithm='http://www.w3.org/2001/04/xmlenc#{cipher}'/>\
+             </md:KeyDescriptor></md:SPSSODescriptor>"
+        );
+        let text = group(&[WIKI], "https://a.example.org/", 500).into_text();
+        let text = text.replace("</md:SPSSODescriptor>", &key) + &" ".repeat(padding);
+        std::fs::write(&file, text).unwrap();
+        let terms = json!({ "encryptAssertions": true, "encryptionOptional": is_optional });
+        let providers = Providers::default();
+        providers.refresh(&in_file(&file, terms), now());
+        let warning = providers
+            .report(now())
+            .remove(0)
+            .warning
+            .flatten()
+            .unwrap_or_default();
+        assert!(warning.starts_with(expected), "{warning}");
+        assert_eq!(warning.is_empty(), expected.is_empty(), "{warning}");
+    }
 }
 
 #[test]

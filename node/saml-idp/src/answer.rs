@@ -67,9 +67,8 @@ impl SamlResponder {
         config: &Config,
         user: UserView<'a>,
     ) -> Option<Release<'a>> {
-        let requesters = &self.request.requesters;
         self.saml
-            .release(config, &self.application, user, requesters)
+            .release(config, &self.application, user, Some(&self.request))
     }
 
     /// Tells the service who logged in.

@@ -57,7 +57,10 @@ impl Saml {
                 format!("no metadata for {entity_id}: {unknown}"),
                 Why::new(Reason::NoMetadata, Some(entity_id)).saying(&unknown.to_string()),
             );
-            LoginRefusal::Service
+            match unknown {
+                Unknown::Unavailable { .. } => LoginRefusal::Unavailable,
+                _ => LoginRefusal::Service,
+            }
         })
     }
 }

@@ -114,6 +114,7 @@ impl Saml {
             name_format: format.unwrap_or_default(),
             contexts: contexts.unwrap_or_default(),
             requesters: application.registered.release.requesters(&named),
+            attribute_set: AuthnRequest::attribute_set(asked.message),
             passive: request.is_passive || asked.by_client,
             force: request.force_authn,
             was_forced: false,

@@ -55,7 +55,12 @@ impl Application {
 /// All contexts that satisfy a request, the preferred one first. What the service names itself, it surely knows.
 fn accepted(requested: &RequestedContext) -> Vec<&'static Context> {
     let named = requested.classes.iter();
-    let named: Vec<_> = named.filter_map(|class| Context::find(class)).collect();
+    let find = |class: &String| {
+        CONTEXTS
+            .iter()
+            .find(|one| one.class.eq_ignore_ascii_case(class))
+    };
+    let named: Vec<_> = named.filter_map(find).collect();
     let strengths = || named.iter().map(|context| context.strength);
     let (Some(weakest), Some(strongest)) = (strengths().min(), strengths().max()) else {
         return Vec::new();

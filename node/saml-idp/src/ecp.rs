@@ -178,6 +178,7 @@ fn to_fault(
             let says = "the identity provider does not serve this application; its operator must register it";
             EcpError::Fault(StatusCode::FORBIDDEN, says.to_owned())
         }
+        LoginRefusal::Unavailable => EcpError::Later(status, PAUSE),
         LoginRefusal::NotSetUp => {
             let says = "the identity provider has no key to sign with";
             EcpError::Fault(status, says.to_owned())

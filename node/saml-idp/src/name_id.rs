@@ -31,27 +31,39 @@ const CHOICE: [&str; 6] = [
     "urn:oasis:names:tc:SAML:1.1:nameid-format:X509SubjectName",
     "urn:oasis:names:tc:SAML:1.1:nameid-format:WindowsDomainQualifiedName",
 ];
-/// Formats that need more than a name.
-const IMPOSSIBLE: [&str; 2] = [
+/// The transient format of Shibboleth for SAML 1. Metadata for both versions still lists it.
+const SHIBBOLETH_FORMAT: &str = "urn:mace:shibboleth:1.0:nameIdentifier";
+/// Formats that metadata cannot choose: they need more than a name, or are not for SAML 2.
+const IMPOSSIBLE: [&str; 3] = [
     "urn:oasis:names:tc:SAML:2.0:nameid-format:encrypted",
     "urn:oasis:names:tc:SAML:2.0:nameid-format:entity",
+    SHIBBOLETH_FORMAT,
 ];
 
-/// The format that is meant, where the version of SAML before it is another one. Many products write that.
+/// The format that is meant by an older name, or by one with another version of SAML in it. Many products write that.
 fn official(format: &str) -> Option<&'static str> {
-    CHOICE.into_iter().find(|one| is_same(one, format))
+    let old = is_same(format, SHIBBOLETH_FORMAT).then_some(TRANSIENT_FORMAT);
+    old.or_else(|| CHOICE.into_iter().find(|one| is_same(one, format)))
 }
 
-/// Whether two names of formats differ at most in the version of SAML.
+/// Whether two names of formats differ at most in letter case and in the version of SAML.
 fn is_same(one: &str, other: &str) -> bool {
-    let short = |name: &str| {
-        let name = name.trim().strip_prefix("urn:oasis:names:tc:SAML:")?;
-        let (version, name) = name.split_once(":nameid-format:")?;
-        ["1.0", "1.1", "2.0"]
-            .contains(&version)
-            .then(|| name.to_owned())
-    };
-    one == other || short(one).is_some_and(|one| short(other) == Some(one))
+    one.eq_ignore_ascii_case(other) || short(one).is_some_and(|one| short(other) == Some(one))
+}
+
+/// The last part of the name of a standard format, in lower case.
+fn short(format: &str) -> Option<String> {
+    let format = format.trim().to_ascii_lowercase();
+    let (version, rest) = format
+        .strip_prefix("urn:oasis:names:tc:saml:")?
+        .split_once(':')?;
+    // SAML 1.0 had the second form.
+    let name = rest
+        .strip_prefix("nameid-format:")
+        .or(rest.strip_prefix("assertion#"))?;
+    ["1.0", "1.1", "2.0"]
+        .contains(&version)
+        .then(|| name.to_owned())
 }
 
 /// What a service calls a session, also in its request to end it.
@@ -133,7 +145,11 @@ impl Application {
         let usual = self.usual_format();
         let is_open = self.terms.name_id.format.is_none();
         // Some services write 2.0 in it.
-        let is_inconclusive = |wanted: &str| wanted.ends_with(":nameid-format:unspecified");
+        let is_inconclusive = |wanted: &str| {
+            wanted
+                .to_ascii_lowercase()
+                .ends_with(":nameid-format:unspecified")
+        };
         let wanted = wanted.filter(|wanted| is_open && !is_inconclusive(wanted));
         let chosen = match wanted {
             None => usual,
@@ -168,12 +184,17 @@ impl Application {
         if let Some(required) = &self.terms.name_id.format {
             return required;
         }
-        let mut offered = self.provider.name_id_formats.iter().map(String::as_str);
-        let possible = offered.find(|one| match self.terms.name_id.is_opaque {
-            true => self.choice().contains(one),
-            false => !IMPOSSIBLE.contains(one),
-        });
-        possible.unwrap_or(TRANSIENT_FORMAT)
+        let offered = || self.provider.name_id_formats.iter().map(String::as_str);
+        let is_choice = |one: &&str| self.choice().contains(one);
+        let possible = match self.terms.name_id.is_opaque {
+            true => offered()
+                .find(is_choice)
+                .or_else(|| offered().filter_map(official).find(is_choice)),
+            false => offered().find(|one| !IMPOSSIBLE.iter().any(|other| is_same(one, other))),
+        };
+        // Under another spelling, a transient name would be the user name.
+        let lasting = possible.filter(|one| !is_same(one, TRANSIENT_FORMAT));
+        lasting.unwrap_or(TRANSIENT_FORMAT)
     }
 
     /// The name of a user in this format.

@@ -35,7 +35,7 @@ impl Letters for Saml {
         let providers = &self.inner.providers;
         let application = providers.of(visit.service, entity_id, visit.now);
         let application = Application::from(application.map_err(|unknown| not_now(&unknown))?);
-        let release = self.release(config, &application, visit.user, &[]);
+        let release = self.release(config, &application, visit.user, None);
         let names = release
             .ok_or_else(|| not_now(&"the user has no name there"))?
             .names;

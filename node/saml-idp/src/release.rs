@@ -9,6 +9,7 @@ use castor_services::user_view::UserView;
 use crate::Saml;
 use crate::application::Application;
 use crate::name_id::Names;
+use crate::request::Request;
 
 /// What a service learns about a user.
 pub(crate) struct Release<'a> {
@@ -21,13 +22,15 @@ pub(crate) struct Release<'a> {
 }
 
 impl Saml {
-    /// What a service learns that asks on behalf of `requesters`. `None` if the user has no user name there.
+    /// What a service learns in the answer to `request`, or to one without special wishes.
+    ///
+    /// `None` if the user has no user name there.
     pub(crate) fn release<'a>(
         &'a self,
         config: &Config,
         application: &'a Application,
         user: UserView<'a>,
-        requesters: &[String],
+        request: Option<&Request>,
     ) -> Option<Release<'a>> {
         let registered = &application.registered;
         let mut names = self.names(config, &application.provider.entity_id, user.name());
@@ -35,7 +38,10 @@ impl Saml {
         let provider = Provider {
             metadata: &application.provider,
             is_verified: application.is_verified,
-            requesters,
+            requested: application
+                .provider
+                .requested(request.and_then(|one| one.attribute_set)),
+            requesters: request.map_or(&[], |one| &one.requesters),
             stored_name: needs_stored_name.then(|| names.known()).flatten(),
             settings: &config.saml,
         };

@@ -59,6 +59,9 @@ pub(crate) struct Request {
     /// On whose behalf it asks, as far as the request was signed and a policy cares.
     #[serde(rename = "q", default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) requesters: Vec<String>,
+    /// Its `AttributeConsumingServiceIndex`.
+    #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) attribute_set: Option<u16>,
     /// Whether nobody may be asked anything.
     #[serde(rename = "p", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) passive: bool,

@@ -4,10 +4,10 @@ use axum::Extension;
 use axum::response::Response;
 use castor_proto::delta::ServiceUse;
 use castor_proto::ticket::TicketKey;
-use castor_saml::metadata::Wish;
 use castor_saml::binding::redirect::Received;
 use castor_saml::binding::{self, Kind};
 use castor_saml::message::{LogoutRequest, LogoutResponse};
+use castor_saml::metadata::Wish;
 use castor_saml::signature::verify;
 use castor_saml::xml::{Limits, read};
 
@@ -239,7 +239,7 @@ impl Saml {
             &config,
             application,
             session.name_at(&application.registered),
-            &[],
+            None,
         );
         let issuer = Issuer::of(&config);
         let (Some(issuer), Some(release)) = (issuer, release) else {

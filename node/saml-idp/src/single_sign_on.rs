@@ -20,7 +20,7 @@ use castor_sso::sign_in::login::warn::Consent;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_sso::sign_in::target::LoginRefusal;
 use castor_web::cookies::Presented;
-use castor_web::form::{self, Form};
+use castor_web::form::{self, Form, FormError};
 use castor_web::paths::LOGIN;
 
 /// Answers `GET …/Redirect/SSO`.
@@ -57,11 +57,11 @@ pub(crate) async fn unsolicited(
         Ok(query) => query,
         Err(error) => return refuse_malformed(&context, &error.to_string(), b""),
     };
-    if let Ok(Some(entity_id)) = query.one("providerId")
+    if let Ok(Some(entity_id)) = parameter(&query, "providerId")
         && saml.inner.providers.can_ask()
     {
         let wish = Wish {
-            url: query.one("shire").ok().flatten(),
+            url: parameter(&query, "shire").ok().flatten(),
             ..Wish::default()
         };
         let fits = |known: &castor_metadata::Application| known.provider.consumer(wish).is_ok();
@@ -74,6 +74,14 @@ pub(crate) async fn unsolicited(
     let sender = query.one("providerId").ok().flatten();
     saml.continue_login(&context, saml.begin(&context, &query), sender)
         .await
+}
+
+/// A parameter of a link without the blanks around it.
+fn parameter<'a>(query: &'a Form, name: &'static str) -> Result<Option<&'a str>, FormError> {
+    Ok(query
+        .one(name)?
+        .map(str::trim)
+        .filter(|value| !value.is_empty()))
 }
 
 /// A message that cannot be read, or not be accepted, whoever wrote it.
@@ -220,14 +228,14 @@ impl Saml {
         context: &RequestContext<'_>,
         query: &Form,
     ) -> Result<CheckedRequest, LoginRefusal> {
-        let Some(entity_id) = query.one("providerId")? else {
+        let Some(entity_id) = parameter(query, "providerId")? else {
             return Err(LoginRefusal::Malformed(
                 "SAML: providerId is missing".to_owned(),
             ));
         };
         let application = self.application(context, entity_id)?;
         let wish = Wish {
-            url: query.one("shire")?,
+            url: parameter(query, "shire")?,
             ..Wish::default()
         };
         let consumer = application.provider.consumer(wish);
@@ -249,6 +257,7 @@ impl Saml {
             name_format: application.name_format(None).unwrap_or_default(),
             contexts: Vec::new(),
             requesters: Vec::new(),
+            attribute_set: None,
             passive: false,
             force: false,
             was_forced: false,

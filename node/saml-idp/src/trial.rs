@@ -63,7 +63,7 @@ impl Saml {
             config,
             application,
             UserView::new(&application.registered, user),
-            &[],
+            None,
         )?;
         let mut format = application.name_format(None)?;
         let value = application.lasting_name(&names, &format);
@@ -88,11 +88,14 @@ impl Saml {
                 .map(str::to_owned),
             format,
         };
+        let support = application.provider.encryption_support();
+        let shortfall = application.terms.encryption.shortfall(support);
         Some(SamlTrial {
             name_id: Some(name_id),
             attributes: Some(attributes.collect()),
             decisions,
             passed_over: Vec::new(),
+            warning: shortfall.map(|shortfall| shortfall.to_string()),
         })
     }
 }

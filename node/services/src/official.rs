@@ -105,13 +105,17 @@ pub fn well_known(usual: &str) -> Option<&'static str> {
 /// What people call an attribute with this official name.
 pub fn usual(official: &str) -> Option<&'static str> {
     let mut all = WELL_KNOWN.iter().chain(FURTHER);
-    let found = all.find(|(_, one)| *one == official);
+    let found = all.find(|(_, one)| one.eq_ignore_ascii_case(official));
     found.map(|(usual, _)| *usual)
 }
 
 /// What people call an attribute with any of its names.
 pub fn plain(name: &str) -> &str {
-    let old = || OLD_PREFIXES.iter().find_map(|old| name.strip_prefix(old));
+    let after = |old: &&str| {
+        let (prefix, rest) = name.split_at_checked(old.len())?;
+        prefix.eq_ignore_ascii_case(old).then_some(rest)
+    };
+    let old = || OLD_PREFIXES.iter().find_map(after);
     usual(name).or_else(old).unwrap_or(name)
 }
 
@@ -137,5 +141,6 @@ mod tests {
         }
         assert_eq!((official("shoeSize"), well_known("co")), (None, None));
         assert!(is_same("urn:mace:dir:attribute-def:sn", "urn:oid:2.5.4.4"));
+        assert!(is_same("URN:MACE:dir:attribute-def:SN", "urn:OID:2.5.4.4"));
     }
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use castor_saml::encryption::Cipher;
 use castor_saml::keys::{Certificate, KeyKind};
+use castor_saml::metadata::EncryptionSupport;
 use castor_saml::signature::Sha1;
 use jiff::SignedDuration;
 
@@ -243,6 +244,44 @@ pub struct EncryptionTerms {
     pub optional: bool,
     /// The allowed algorithms, the preferred one first; at least one.
     pub algorithms: Vec<Cipher>,
+}
+
+/// Why a service that has a key for encryption gets no encrypted assertion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum EncryptionShortfall {
+    /// Neither the definition nor the metadata asks for encryption.
+    #[error(
+        "assertions are sent unencrypted although the service has a key: the definition does not set encryptAssertions"
+    )]
+    NotWanted,
+    /// Encryption is wanted but optional, and is not possible.
+    #[error("assertions are sent unencrypted although the service has a key: {NEEDS}")]
+    Unencrypted,
+    /// Encryption is required, and is not possible.
+    #[error(
+        "no assertion is sent, because none can be encrypted for the key of the service: {NEEDS}"
+    )]
+    Refused,
+}
+
+const NEEDS: &str = "its metadata needs an RSA key of at least 2048 bits, with RSA-OAEP and an AES cipher that the definition allows";
+
+impl EncryptionTerms {
+    /// `None` if assertions are encrypted for a service, or it has no key.
+    pub fn shortfall(&self, support: EncryptionSupport) -> Option<EncryptionShortfall> {
+        let mut ciphers = support.ciphers.iter().flatten();
+        if !support.has_key {
+            None
+        } else if !self.always && !support.is_asked {
+            Some(EncryptionShortfall::NotWanted)
+        } else if ciphers.any(|cipher| self.algorithms.contains(cipher)) {
+            None
+        } else if self.optional {
+            Some(EncryptionShortfall::Unencrypted)
+        } else {
+            Some(EncryptionShortfall::Refused)
+        }
+    }
 }
 
 /// How the person is named. The value is the user name that the definition makes, except for a transient name.

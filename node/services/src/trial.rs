@@ -72,6 +72,8 @@ pub struct Person {
     pub demand: Option<Demand>,
     /// The name that a SAML application gets, if somebody has looked.
     pub name_id: Option<NameId>,
+    /// Why a SAML assertion is not encrypted although the service has a key.
+    pub warning: Option<String>,
 }
 
 /// Why nobody, or somebody, gets in.
@@ -170,6 +172,7 @@ pub fn at_provider(
         && let (Some(released), Some(attributes)) = (&mut person.released, told.attributes)
     {
         person.name_id = told.name_id;
+        person.warning = told.warning;
         released.attributes = attributes;
         released.decisions = told.decisions;
     }
@@ -257,6 +260,7 @@ fn person(service: &RegisteredService, url: &str, user: TrialPerson, now: WallMs
             released: None,
             demand: None,
             name_id: None,
+            warning: None,
         };
     };
     let asking = Asking {
@@ -271,6 +275,7 @@ fn person(service: &RegisteredService, url: &str, user: TrialPerson, now: WallMs
         demand: refused.is_none().then(demand),
         name: principal.id.clone(),
         name_id: None,
+        warning: None,
         refused,
     }
 }

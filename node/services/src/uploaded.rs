@@ -193,10 +193,9 @@ pub fn named_by(attribute: &str) -> Json {
 pub fn wishes(provider: &ServiceProvider) -> (Vec<String>, bool) {
     let asked = provider.requested_attributes.iter();
     let usual = asked.map(
-        |one| match (official::usual(&one.name), &one.friendly_name) {
-            (Some(usual), _) => usual.to_owned(),
-            (None, Some(friendly)) if one.name.starts_with("urn:") => friendly.clone(),
-            (None, _) => one.name.clone(),
+        |one| match (official::plain(&one.name), &one.friendly_name) {
+            (unknown, Some(friendly)) if unknown.starts_with("urn:") => friendly.clone(),
+            (usual, _) => usual.to_owned(),
         },
     );
     let mut asked = provider.requested_attributes.iter();

@@ -220,6 +220,9 @@ pub(crate) fn as_text(found: &Found) -> String {
             let _ = writeln!(out, "{}", harmless(&decision.to_string()));
         }
     }
+    if let Some(warning) = found.person.as_ref().and_then(|one| one.warning.as_ref()) {
+        let _ = writeln!(out, "warning: {}", harmless(warning));
+    }
     if let Some(demand) = found.person.as_ref().and_then(|one| one.demand.as_ref()) {
         let _ = writeln!(out, "second factor: {demand}");
     }
@@ -252,6 +255,7 @@ pub(crate) fn as_json(url: &str, found: &Found) -> Value {
                 "says": demand.to_string(),
             })),
             "name_id": person.name_id,
+            "warning": person.warning,
             "decisions": person.released.as_ref().map(|released| &released.decisions),
             "user_name_there": person.released.as_ref().map(|released| &released.user),
             "attributes": person.released.as_ref().map(|released| {

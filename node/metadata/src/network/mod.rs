@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use super::attempts::{Outcome, PAUSE, Pace, Turn};
 use super::copy::Copy;
 use super::feed::Feed;
-use super::{Application, Inner, Lane, Providers, Unknown, definitions};
+use super::{Application, Inner, Lane, Providers, definitions};
 use castor_cluster::documents::Documents;
 use castor_cluster::questions::Questions;
 use castor_config::clock;
@@ -182,7 +182,7 @@ impl Providers {
                 }
             }
             let found = self.of(&registered, entity_id, now);
-            if !matches!(found, Err(Unknown::Elsewhere)) {
+            if !found.is_err_and(|unknown| unknown.tries_next(&registered)) {
                 return;
             }
         }

@@ -248,7 +248,7 @@ impl Admin {
                         ..told?
                     });
                 }
-                Err(Unknown::Elsewhere) => passed_over.push(service.id),
+                Err(unknown) if unknown.tries_next(service) => passed_over.push(service.id),
                 Err(_) => return None,
             }
         }

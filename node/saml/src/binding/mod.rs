@@ -69,6 +69,13 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'_')
     .remove(b'~');
 
+/// The name of a binding in the letter case of the standard.
+pub(crate) fn normalize(name: &str) -> String {
+    let mut known = [REDIRECT, POST, SIMPLE_SIGN, SOAP, PAOS].into_iter();
+    let found = known.find(|one| one.eq_ignore_ascii_case(name.trim()));
+    found.unwrap_or(name).to_owned()
+}
+
 pub(crate) fn encode(value: &str) -> String {
     utf8_percent_encode(value, RESERVED).to_string()
 }

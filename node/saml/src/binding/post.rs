@@ -52,7 +52,7 @@ pub fn signature(
     (algorithm, value): (Option<&str>, Option<&str>),
 ) -> Result<Option<Detached>, Error> {
     let (algorithm, value) = match (algorithm, value) {
-        (None, None) => return Ok(None),
+        (None | Some(""), None | Some("")) => return Ok(None),
         (Some(algorithm), Some(value)) => (algorithm, value),
         _ => return Err(Error::HalfSigned),
     };

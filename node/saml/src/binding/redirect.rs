@@ -74,7 +74,7 @@ pub fn decode(query: &str) -> Result<Received, Error> {
         (None, None) => return Err(Error::NoMessage),
         (Some(_), Some(_)) => return Err(Error::Repeated("SAMLResponse")),
     };
-    if let Some(encoding) = raw.encoding
+    if let Some(encoding) = raw.encoding.filter(|encoding| !encoding.is_empty())
         && text(encoding, "SAMLEncoding")? != DEFLATE
     {
         return Err(Error::Encoding("SAMLEncoding"));
@@ -85,12 +85,12 @@ pub fn decode(query: &str) -> Result<Received, Error> {
     };
     check_relay_state(relay_state.as_deref())?;
     let signature = match (raw.algorithm, raw.signature) {
+        (None | Some(""), None | Some("")) => None,
         (Some(algorithm), Some(signature)) => Some(Detached {
             signed: signed(kind, message, raw.relay_state, algorithm),
             algorithm: text(algorithm, "SigAlg")?.into_owned(),
             value: decode_base64(&text(signature, "Signature")?, "Signature")?,
         }),
-        (None, None) => None,
         _ => return Err(Error::HalfSigned),
     };
     let message = decode_base64(&text(message, kind.parameter())?, kind.parameter())?;

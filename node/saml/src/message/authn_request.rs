@@ -1,6 +1,7 @@
 //! The request of a service to sign somebody in.
 
 use super::{Detail, Error, Header, read_flag};
+use crate::binding;
 use crate::namespace::{ASSERTION, PROTOCOL};
 use crate::signature::is_signed;
 use crate::xml::{Attributes, Draft, Element, Writer};
@@ -65,20 +66,19 @@ impl AuthnRequest {
     /// Another message, and values that SAML does not allow.
     pub fn read_any(request: &Element) -> Result<(Self, Option<Detail>), Error> {
         let (header, other) = Header::read_any(request, "AuthnRequest")?;
-        let attribute = |name| request.attribute(name).map(str::to_owned);
         let policy = request.child(PROTOCOL, "NameIDPolicy")?;
-        let index = request.attribute("AssertionConsumerServiceIndex");
-        let index = index.map(|index| index.trim().parse()).transpose();
+        let index = request.value("AssertionConsumerServiceIndex");
+        let index = index.map(str::parse).transpose();
         let request = Self {
             header,
-            consumer_url: attribute("AssertionConsumerServiceURL"),
+            consumer_url: request
+                .value("AssertionConsumerServiceURL")
+                .map(str::to_owned),
             consumer_index: index.map_err(|_| Error::Value("AssertionConsumerServiceIndex"))?,
-            protocol_binding: attribute("ProtocolBinding"),
+            protocol_binding: request.value("ProtocolBinding").map(binding::normalize),
             force_authn: read_flag(request, "ForceAuthn")?,
             is_passive: read_flag(request, "IsPassive")?,
-            name_id_format: policy
-                .and_then(|p| p.attribute("Format"))
-                .map(str::to_owned),
+            name_id_format: policy.and_then(|p| p.value("Format")).map(str::to_owned),
             allow_create: policy.map_or(Ok(false), |p| read_flag(p, "AllowCreate"))?,
             context: match request.child(PROTOCOL, "RequestedAuthnContext")? {
                 Some(context) => Some(RequestedContext::read(context)?),
@@ -112,6 +112,14 @@ impl AuthnRequest {
         })
     }
 
+    /// The `AttributeConsumingServiceIndex` of a request, if it is a number.
+    pub fn attribute_set(request: &Element) -> Option<u16> {
+        request
+            .value("AttributeConsumingServiceIndex")?
+            .parse()
+            .ok()
+    }
+
     /// The entity ids on whose behalf a proxy sends this request. Believe them only if it has a good signature.
     pub fn requesters(request: &Element) -> impl Iterator<Item = &str> {
         let scoping = request.children(PROTOCOL, "Scoping");
@@ -137,7 +145,8 @@ impl RequestedContext {
     }
 
     fn read(context: &Element) -> Result<Self, Error> {
-        let comparison = match context.attribute("Comparison") {
+        let comparison = context.value("Comparison").map(str::to_ascii_lowercase);
+        let comparison = match comparison.as_deref() {
             None | Some("exact") => Comparison::Exact,
             Some("minimum") => Comparison::Minimum,
             Some("maximum") => Comparison::Maximum,
@@ -148,6 +157,7 @@ impl RequestedContext {
         for class in context.children(ASSERTION, "AuthnContextClassRef") {
             classes.push(class.text()?.to_owned());
         }
+        classes.retain(|class| !class.is_empty());
         Ok(Self {
             comparison,
             classes,
@@ -161,6 +171,34 @@ mod tests {
     use crate::xml::{Limits, read};
 
     #[test]
+    fn empty_values_blanks_and_letter_case_do_not_change_a_request() {
+        let parse = |attributes: &str, content: &str| {
+            let text = format!(
+                "<AuthnRequest xmlns='{}' xmlns:a='{}' IssueInstant='2030-01-01T00:00:00Z' {attributes}>\
+                 <a:Issuer>sp</a:Issuer>{content}</AuthnRequest>",
+                PROTOCOL.uri, ASSERTION.uri
+            );
+            AuthnRequest::read(&read(text.as_bytes(), &Limits::MESSAGE).unwrap()).unwrap()
+        };
+        let empty = parse(
+            "ID=' _1' Version='2.0 ' Destination='' AssertionConsumerServiceURL='' AssertionConsumerServiceIndex=' ' \
+             ProtocolBinding='' ForceAuthn='' IsPassive=''",
+            "<NameIDPolicy Format='' AllowCreate=''/>\
+             <RequestedAuthnContext Comparison=''><a:AuthnContextClassRef/></RequestedAuthnContext>",
+        );
+        assert_eq!(
+            empty,
+            parse("ID='_1' Version='2.0'", "<RequestedAuthnContext/>")
+        );
+        let respelt = parse(
+            "ID='_1' Version='2.0' ProtocolBinding=' urn:oasis:names:tc:SAML:2.0:bindings:HTTP-Post '",
+            "<RequestedAuthnContext Comparison=' Minimum'/>",
+        );
+        assert_eq!(respelt.protocol_binding.as_deref(), Some(binding::POST));
+        assert_eq!(respelt.context.unwrap().comparison, Comparison::Minimum);
+    }
+
+    #[test]
     fn a_request_is_read_as_it_was_written() {
         let request = AuthnRequest {
             header: Header {
@@ -171,7 +209,7 @@ mod tests {
             },
             consumer_url: Some("https://app.example.org/acs".to_owned()),
             consumer_index: Some(7),
-            protocol_binding: Some(crate::binding::POST.to_owned()),
+            protocol_binding: Some(binding::POST.to_owned()),
             force_authn: true,
             is_passive: true,
             name_id_format: Some("urn:example:format".to_owned()),

@@ -38,7 +38,10 @@ impl Header {
         if !message.is(PROTOCOL, name) {
             return Err(Error::Kind);
         }
-        let version = message.required_attribute("Version")?.split_once('.');
+        let version = message
+            .required_attribute("Version")?
+            .trim()
+            .split_once('.');
         let version: Option<(u16, u16)> =
             version.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
         let other = match version.ok_or(Error::Version)?.cmp(&(2, 0)) {
@@ -46,7 +49,7 @@ impl Header {
             Ordering::Equal => None,
             Ordering::Greater => Some(Detail::RequestVersionTooHigh),
         };
-        let id = message.required_attribute("ID")?;
+        let id = message.required_attribute("ID")?.trim();
         if !is_name_token(id) || id.len() > ID_MAX {
             return Err(Error::Id);
         }
@@ -58,7 +61,7 @@ impl Header {
             id: id.to_owned(),
             issue_instant: read_time(message, "IssueInstant")?
                 .ok_or(Error::Value("IssueInstant"))?,
-            destination: message.attribute("Destination").map(str::to_owned),
+            destination: message.value("Destination").map(str::to_owned),
             issuer: issuer.to_owned(),
         };
         Ok((header, other))

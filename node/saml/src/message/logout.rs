@@ -49,6 +49,7 @@ impl LogoutRequest {
         for index in request.children(PROTOCOL, "SessionIndex") {
             session_indexes.push(index.text()?.to_owned());
         }
+        session_indexes.retain(|index| !index.is_empty());
         Ok(Self {
             header,
             not_on_or_after: read_time(request, "NotOnOrAfter")?,
@@ -90,7 +91,7 @@ impl LogoutResponse {
     pub fn read(response: &Element) -> Result<Self, Error> {
         Ok(Self {
             header: Header::read(response, "LogoutResponse")?,
-            in_response_to: response.attribute("InResponseTo").map(str::to_owned),
+            in_response_to: response.value("InResponseTo").map(str::to_owned),
             status: Status::read(response)?,
             signed: is_signed(response),
         })

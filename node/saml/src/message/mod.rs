@@ -62,7 +62,7 @@ fn write_time(time: Timestamp) -> String {
 }
 
 fn read_time(element: &Element, name: &'static str) -> Result<Option<Timestamp>, Error> {
-    let Some(text) = element.attribute(name) else {
+    let Some(text) = element.value(name) else {
         return Ok(None);
     };
     time::read(text).map(Some).ok_or(Error::Value(name))
@@ -70,6 +70,6 @@ fn read_time(element: &Element, name: &'static str) -> Result<Option<Timestamp>,
 
 /// An attribute that is false if it is absent.
 fn read_flag(element: &Element, name: &'static str) -> Result<bool, Error> {
-    let value = element.attribute(name).unwrap_or("false");
+    let value = element.value(name).unwrap_or("false");
     xml::truth(value).ok_or(Error::Value(name))
 }

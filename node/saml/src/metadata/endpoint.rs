@@ -2,7 +2,7 @@
 
 use super::{Error, ServiceProvider};
 use crate::address;
-use crate::binding::{PAOS, POST, REDIRECT};
+use crate::binding::{PAOS, POST, REDIRECT, normalize};
 use crate::xml::{Element, truth};
 use castor_url::Url;
 
@@ -129,9 +129,9 @@ impl Consumer {
 
 impl Endpoint {
     pub(super) fn read(element: &Element) -> Result<Self, Error> {
-        let response = element.attribute("ResponseLocation");
+        let response = element.value("ResponseLocation");
         Ok(Self {
-            binding: element.required_attribute("Binding")?.to_owned(),
+            binding: normalize(element.required_attribute("Binding")?),
             location: url(element.required_attribute("Location")?, "Location")?,
             response_location: response.map(|u| url(u, "ResponseLocation")).transpose()?,
         })

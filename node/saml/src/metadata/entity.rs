@@ -36,7 +36,7 @@ fn search(element: &Element, id: &str, found: &mut Option<String>) -> Result<(),
         return parts.try_for_each(|part| search(part, id, found));
     }
     let is_meant =
-        element.is(METADATA, "EntityDescriptor") && element.attribute("entityID") == Some(id);
+        element.is(METADATA, "EntityDescriptor") && element.value("entityID") == Some(id);
     match is_meant && found.replace(canonical(element, &[], None)).is_some() {
         true => Err(Error::Repeated),
         false => Ok(()),

@@ -10,6 +10,7 @@ mod endpoint;
 mod entity;
 mod error;
 mod extract;
+mod group;
 mod identity_provider;
 mod own_service;
 mod parts;
@@ -35,7 +36,7 @@ pub use identity_provider::{
 };
 pub use own_service::OwnService;
 pub use remote_provider::{RemoteProvider, identity_providers};
-pub use service_provider::{RequestedAttribute, ServiceProvider};
+pub use service_provider::{EncryptionSupport, RequestedAttribute, ServiceProvider};
 pub use source::{LENGTH_MAX, Metadata, Stamp, Trust, read, read_as};
 pub use validity::Validity;
 
@@ -45,6 +46,9 @@ use crate::xml::{self, Limits, Namespace};
 
 /// Texts by their language, such as `en`.
 pub type Texts = BTreeMap<String, String>;
+
+/// The values of entity attributes by their name.
+pub type EntityAttributes = BTreeMap<String, Vec<String>>;
 
 pub const METADATA: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.0:metadata");
 pub const UI: Namespace = Namespace::new("mdui", "urn:oasis:names:tc:SAML:metadata:ui");
@@ -56,6 +60,6 @@ pub fn entity_id(text: &str) -> Option<String> {
     let entity = xml::read(xml::decoded(text).as_bytes(), &Limits::METADATA).ok()?;
     let id = entity
         .is(METADATA, "EntityDescriptor")
-        .then(|| entity.attribute("entityID"));
+        .then(|| entity.value("entityID"));
     id?.map(str::to_owned)
 }

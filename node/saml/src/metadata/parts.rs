@@ -1,8 +1,6 @@
 //! What the metadata of services and of identity providers have in common: keys, names, lists.
 
-use std::collections::BTreeMap;
-
-use super::{ENTITY_ATTRIBUTES, Error, METADATA, Texts, UI, XML, ui};
+use super::{ENTITY_ATTRIBUTES, EntityAttributes, Error, METADATA, Texts, UI, XML, ui};
 use crate::encryption::Recipient;
 use crate::keys::{Certificate, KeyKind};
 use crate::namespace::{ASSERTION, PROTOCOL, SIGNATURE};
@@ -76,12 +74,10 @@ impl Parts {
             let mut known = signing.iter().chain(encrypting);
             let known = known.find(|known| **known == certificate).cloned();
             let certificate = known.unwrap_or(certificate);
-            let usage = key.attribute("use").map(str::trim);
-            // Without `use` it serves both.
-            if usage != Some("signing") && certificate.kind() == KeyKind::Rsa {
+            if !is_only_for(key, "signing") && certificate.kind() == KeyKind::Rsa {
                 encryption.push(recipient(key, certificate.clone()));
             }
-            if usage != Some("encryption") {
+            if !is_only_for(key, "encryption") {
                 signing.push(certificate);
             }
         }
@@ -120,13 +116,13 @@ impl Parts {
         Texts::new()
     }
 
-    pub(super) fn entity_attributes(&mut self, entity: &Element) -> BTreeMap<String, Vec<String>> {
+    pub(super) fn entity_attributes(&mut self, entity: &Element) -> EntityAttributes {
         let extensions = entity.children(METADATA, "Extensions");
         let groups = extensions.flat_map(|one| one.children(ENTITY_ATTRIBUTES, "EntityAttributes"));
-        let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut found = EntityAttributes::new();
         for group in groups {
             for attribute in self.list(group, ASSERTION, "Attribute", Ok) {
-                if let Some(name) = attribute.attribute("Name") {
+                if let Some(name) = attribute.value("Name") {
                     let values = self.list(attribute, ASSERTION, "AttributeValue", text);
                     found.entry(name.to_owned()).or_default().extend(values);
                 }
@@ -136,13 +132,19 @@ impl Parts {
     }
 }
 
+/// Whether a `KeyDescriptor` has this `use`. Without one it serves both.
+pub(super) fn is_only_for(key: &Element, usage: &str) -> bool {
+    key.value("use")
+        .is_some_and(|named| named.eq_ignore_ascii_case(usage))
+}
+
 /// Who decrypts with the key of a `KeyDescriptor`.
 fn recipient(key: &Element, certificate: Certificate) -> Recipient {
     let methods = key.children(METADATA, "EncryptionMethod");
     let methods = methods.filter_map(|method| {
         let digests = method.children(SIGNATURE, "DigestMethod");
-        let digests = digests.filter_map(|digest| digest.attribute("Algorithm"));
-        Some((method.attribute("Algorithm")?.trim(), digests.collect()))
+        let digests = digests.filter_map(|digest| digest.value("Algorithm"));
+        Some((method.value("Algorithm")?, digests.collect()))
     });
     let methods: Vec<(&str, Vec<&str>)> = methods.collect();
     Recipient::listing(certificate, &methods)
@@ -160,8 +162,11 @@ pub(super) fn flag(element: &Element, name: &str) -> bool {
 /// The first role of this name that speaks SAML 2.
 pub(super) fn role<'a>(entity: &'a Element, name: &'static str) -> Option<&'a Element> {
     entity.children(METADATA, name).find(|role| {
-        let protocols = role.attribute("protocolSupportEnumeration");
+        let protocols = role.value("protocolSupportEnumeration");
         // People who write metadata by hand forget it.
-        protocols.is_none_or(|all| all.split_ascii_whitespace().any(|one| one == PROTOCOL.uri))
+        protocols.is_none_or(|all| {
+            all.split_ascii_whitespace()
+                .any(|one| one.eq_ignore_ascii_case(PROTOCOL.uri))
+        })
     })
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
+use super::group::{Around, Groups};
 use super::parts::{Parts, flag, role};
 use super::scope::Scopes;
-use super::source::{ENTITIES_MAX, is_part, pass_whole};
+use super::source::{ENTITIES_MAX, pass_whole};
 use super::{CATEGORY_SUPPORT, CERTIFICATION, Endpoint, Error, METADATA, Texts, Trust, Validity};
 use crate::binding::{POST, REDIRECT};
 use crate::keys::Certificate;
@@ -69,9 +70,12 @@ pub fn identity_providers(
         by_hand: false,
     };
     let (mut found, mut is_group) = (Found::new(), false);
+    let mut groups = Groups::default();
     pass_whole(text, &trust, |piece| {
         is_group = piece.root.is(METADATA, "EntitiesDescriptor");
-        collect(&piece.root, &Ok(Validity::default()), &trust, &mut found)
+        groups.visit(&piece, |entity, around| {
+            collect(entity, around, &trust, &mut found)
+        })
     })?;
     let found = found.into_values();
     found.filter(|one| one.is_ok() || !is_group).collect()
@@ -80,28 +84,20 @@ pub fn identity_providers(
 /// All entities by their id, whatever their role.
 type Found = BTreeMap<String, Result<RemoteProvider, Error>>;
 
-/// Takes the entities of an element that [`is_part`]. A mistake in a group costs only what is in it.
 fn collect(
     element: &Element,
-    around: &Result<Validity, Error>,
+    around: &Around,
     trust: &Trust<'_>,
     found: &mut Found,
 ) -> Result<(), Error> {
-    let validity = around
-        .clone()
-        .and_then(|around| Validity::read(element, around));
-    if element.is(METADATA, "EntitiesDescriptor") {
-        let mut parts = element.elements().filter(|child| is_part(child));
-        return parts.try_for_each(|part| collect(part, &validity, trust, found));
-    }
     if found.len() == ENTITIES_MAX {
         return Err(Error::TooMany("EntityDescriptor"));
     }
     // Taking one of two would let whoever comes first replace the other.
     found
-        .entry(element.attribute("entityID").unwrap_or_default().to_owned())
+        .entry(element.value("entityID").unwrap_or_default().to_owned())
         .and_modify(|entity| *entity = Err(Error::Repeated))
-        .or_insert_with(|| RemoteProvider::read(element, validity?, trust));
+        .or_insert_with(|| RemoteProvider::read(element, around, trust));
     Ok(())
 }
 
@@ -116,8 +112,9 @@ impl RemoteProvider {
         self.scopes.contains(scope)
     }
 
-    fn read(entity: &Element, validity: Validity, trust: &Trust<'_>) -> Result<Self, Error> {
-        let entity_id = entity.required_attribute("entityID")?;
+    fn read(entity: &Element, around: &Around, trust: &Trust<'_>) -> Result<Self, Error> {
+        let validity = Validity::read(entity, around.validity.clone()?)?;
+        let entity_id = entity.required_attribute("entityID")?.trim();
         if entity_id.is_empty() || entity_id.len() > ENTITY_ID_MAX {
             return Err(Error::Value("entityID"));
         }
@@ -144,7 +141,11 @@ impl RemoteProvider {
             *name = one_line(name, NAME_MAX);
         }
         let attributes = parts.entity_attributes(entity);
-        let values = |name: &str| attributes.get(name).into_iter().flatten();
+        let values = |name: &'static str| {
+            let all =
+                std::iter::once(&attributes).chain(around.attributes.iter().map(|one| &**one));
+            all.filter_map(move |one| one.get(name)).flatten()
+        };
         let categories = [CATEGORY, CATEGORY_SUPPORT, CERTIFICATION].into_iter();
         Ok(Self {
             entity_id: entity_id.to_owned(),

@@ -1,16 +1,19 @@
 //! One service, as its metadata describes it.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::endpoint::{Consumer, Endpoint, order};
-use super::parts::{Parts, flag, role, text};
-use super::source::{Around, registrar};
-use super::{Error, Logo, METADATA, Texts, Trust, Validity, ui};
-use crate::encryption::Recipient;
+use super::group::Around;
+use super::parts::{Parts, flag, is_only_for, role, text};
+use super::source::registrar;
+use super::{EntityAttributes, Error, Logo, METADATA, Texts, Trust, Validity, ui};
+use crate::encryption::{Cipher, Recipient};
 use crate::keys::Certificate;
+use crate::namespace::ASSERTION;
 use crate::xml::{self, Element, Limits, truth};
 
 const CONSUMER: &str = "AssertionConsumerService";
+const ATTRIBUTE_SET: &str = "AttributeConsumingService";
 
 /// An entity with an `SPSSODescriptor` for SAML 2.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +30,8 @@ pub struct ServiceProvider {
     pub signing: Vec<Certificate>,
     /// Encrypt for the service. All are RSA.
     pub encryption: Vec<Recipient>,
+    /// Whether the metadata has a key for encryption, usable or not.
+    pub has_encryption_key: bool,
     /// `AuthnRequestsSigned`, if there is a key to verify with: a request without a signature is not from this service.
     pub requests_signed: bool,
     pub want_assertions_signed: bool,
@@ -46,8 +51,13 @@ pub struct ServiceProvider {
     pub registrar: Option<String>,
     /// What the default `AttributeConsumingService` asks for.
     pub requested_attributes: Vec<RequestedAttribute>,
-    /// Values by name, for example the categories of `http://macedir.org/entity-category`.
-    pub entity_attributes: BTreeMap<String, Vec<String>>,
+    /// What the others ask for, by their index.
+    pub other_attribute_sets: Vec<(u16, Vec<RequestedAttribute>)>,
+    /// Its own, for example the categories of `http://macedir.org/entity-category`. Decisions use
+    /// [`entity_attribute`](Self::entity_attribute).
+    pub entity_attributes: EntityAttributes,
+    /// Those of the groups around it, the nearest first.
+    pub group_attributes: Vec<Arc<EntityAttributes>>,
     /// The parts of the metadata that are wrong or unsupported, and why. The service goes without them.
     pub left_out: Vec<String>,
 }
@@ -60,6 +70,30 @@ pub struct RequestedAttribute {
     pub name_format: Option<String>,
     pub friendly_name: Option<String>,
     pub is_required: bool,
+    /// The only values that the service wants; empty for all.
+    pub values: Vec<String>,
+}
+
+/// What the metadata of a service says about encryption, without the keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EncryptionSupport {
+    /// Whether it has a key for encryption, usable or not.
+    pub has_key: bool,
+    /// Whether it asks for encrypted assertions.
+    pub is_asked: bool,
+    /// The ciphers that work with one of its keys.
+    pub ciphers: [Option<Cipher>; Cipher::ALL.len()],
+}
+
+impl RequestedAttribute {
+    /// Whether the service wants this value. Letter case does not matter, as for most attributes of a directory.
+    pub fn wants(&self, value: &str) -> bool {
+        self.values.is_empty()
+            || self
+                .values
+                .iter()
+                .any(|one| one.eq_ignore_ascii_case(value))
+    }
 }
 
 impl ServiceProvider {
@@ -70,16 +104,44 @@ impl ServiceProvider {
         "http://shibboleth.net/ns/profiles/saml2/sso/browser/signResponses";
     pub const ENCRYPT_ASSERTIONS: &str = "http://shibboleth.net/ns/profiles/encryptAssertions";
 
-    /// What an entity attribute says, if it is there and a truth value.
+    /// The values of an entity attribute: those of the entity, then those of the groups around it.
+    pub fn entity_attribute<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a String> {
+        self.entity_attribute_lists(name).flatten()
+    }
+
+    /// What an entity attribute says, if it is there and a truth value. The entity takes precedence over its groups.
     pub fn entity_flag(&self, name: &str) -> Option<bool> {
-        match self.entity_attributes.get(name)?.as_slice() {
+        match self.entity_attribute_lists(name).next()?.as_slice() {
             [value] => truth(value),
             _ => None,
         }
     }
 
-    /// Reads the canonical text of an element that [`read_as`](super::read_as) has accepted, with the `validity` and the
-    /// `registrar` that the service had there: the groups around it have a say in them. Checks no signature and no time.
+    fn entity_attribute_lists<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Vec<String>> {
+        let groups = self.group_attributes.iter().map(|group| &**group);
+        let all = std::iter::once(&self.entity_attributes).chain(groups);
+        all.filter_map(move |attributes| attributes.get(name))
+    }
+
+    /// What a request with this `AttributeConsumingServiceIndex` asks for. Without a known index, the default applies.
+    pub fn requested(&self, index: Option<u16>) -> &[RequestedAttribute] {
+        let mut sets = self.other_attribute_sets.iter();
+        let named = sets.find(|(own, _)| Some(*own) == index);
+        named.map_or(&self.requested_attributes, |(_, set)| set)
+    }
+
+    /// Whether and how assertions can be encrypted for it.
+    pub fn encryption_support(&self) -> EncryptionSupport {
+        let usable = |cipher| self.encryption.iter().find_map(|one| one.choose(&[cipher]));
+        EncryptionSupport {
+            has_key: self.has_encryption_key,
+            is_asked: self.entity_flag(Self::ENCRYPT_ASSERTIONS) == Some(true),
+            ciphers: Cipher::ALL.map(usable),
+        }
+    }
+
+    /// Reads the canonical text of an element that [`read_as`](super::read_as) has accepted, with what the service had there
+    /// from the groups around it. Checks no signature and no time.
     ///
     /// # Errors
     ///
@@ -88,9 +150,15 @@ impl ServiceProvider {
         text: &[u8],
         validity: Validity,
         registrar: Option<String>,
+        group_attributes: Vec<Arc<EntityAttributes>>,
     ) -> Result<Self, Error> {
         let entity = xml::read(text, &Limits::METADATA)?;
-        Self::read(&entity, &Around::new(validity, registrar), None)
+        let around = Around {
+            validity: Ok(validity),
+            registrar,
+            attributes: group_attributes,
+        };
+        Self::read(&entity, &around, None)
     }
 
     /// Reads an `EntityDescriptor`. `around` is what the groups say that it is in.
@@ -115,19 +183,26 @@ impl ServiceProvider {
             });
         }
         let (signing, encryption) = parts.certificates(role);
-        let consuming = role.children(METADATA, "AttributeConsumingService");
+        let consuming = role.children(METADATA, ATTRIBUTE_SET);
         let consuming =
             consuming.min_by_key(|service| order(service.attribute("isDefault").and_then(truth)));
+        let mut name_id_formats = parts.list(role, METADATA, "NameIDFormat", text);
+        name_id_formats.retain(|format| !format.is_empty());
+        let mut keys = role.children(METADATA, "KeyDescriptor");
+        let entity_id = entity.value("entityID");
         Ok(Self {
-            entity_id: entity.required_attribute("entityID")?.to_owned(),
+            entity_id: entity_id
+                .ok_or_else(|| entity.missing("entityID"))?
+                .to_owned(),
             validity,
             consumers,
             logout_services: parts.list(role, METADATA, "SingleLogoutService", Endpoint::read),
-            name_id_formats: parts.list(role, METADATA, "NameIDFormat", text),
+            name_id_formats,
             // Without a key, nobody could meet the demand.
             requests_signed: flag(role, "AuthnRequestsSigned") && !signing.is_empty(),
             signing,
             encryption,
+            has_encryption_key: keys.any(|key| !is_only_for(key, "signing")),
             want_assertions_signed: flag(role, "WantAssertionsSigned"),
             display_names: parts.display_names(entity, role, consuming),
             descriptions: ui::descriptions(role),
@@ -138,7 +213,9 @@ impl ServiceProvider {
             requested_attributes: consuming.map_or_else(Vec::new, |service| {
                 parts.list(service, METADATA, "RequestedAttribute", requested)
             }),
+            other_attribute_sets: other_sets(&mut parts, role, consuming),
             entity_attributes: parts.entity_attributes(entity),
+            group_attributes: around.attributes.clone(),
             left_out: parts
                 .left_out
                 .into_iter()
@@ -148,12 +225,36 @@ impl ServiceProvider {
     }
 }
 
+/// What each `AttributeConsumingService` but the default asks for.
+fn other_sets(
+    parts: &mut Parts,
+    role: &Element,
+    default: Option<&Element>,
+) -> Vec<(u16, Vec<RequestedAttribute>)> {
+    let index = |set: &Element| set.value("index")?.parse::<u16>().ok();
+    let default = default.and_then(index);
+    let sets = parts.list(role, METADATA, ATTRIBUTE_SET, Ok).into_iter();
+    let others = sets.filter_map(|set| {
+        let index = index(set).filter(|index| Some(*index) != default)?;
+        Some((
+            index,
+            parts.list(set, METADATA, "RequestedAttribute", requested),
+        ))
+    });
+    others.collect()
+}
+
 fn requested(attribute: &Element) -> Result<RequestedAttribute, Error> {
-    let value = |name| attribute.attribute(name).map(str::to_owned);
+    let value = |name| attribute.value(name).map(str::to_owned);
+    // Skipping a value that cannot be read could turn a request for one value into a request for all.
+    let values = attribute.children(ASSERTION, "AttributeValue").map(text);
+    let mut values = values.collect::<Result<Vec<_>, _>>()?;
+    values.retain(|value| !value.is_empty());
     Ok(RequestedAttribute {
-        name: attribute.required_attribute("Name")?.to_owned(),
+        name: value("Name").ok_or_else(|| attribute.missing("Name"))?,
         name_format: value("NameFormat"),
         friendly_name: value("FriendlyName"),
         is_required: flag(attribute, "isRequired"),
+        values,
     })
 }

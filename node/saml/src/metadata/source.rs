@@ -7,6 +7,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use jiff::{SignedDuration, Timestamp};
 
 use super::extract::is_unneeded;
+use super::group::{Around, Groups};
 use super::pieces::{LENGTH, Piece, Pieces};
 use super::signed::Signed;
 use super::validity::{Validity, moment};
@@ -98,12 +99,11 @@ pub fn read_as<T>(
         wanted,
         keep,
         last: String::new(),
-        registrars: BTreeMap::new(),
         entities: BTreeMap::new(),
     };
-    let top = Around::new(Validity::default(), None);
+    let mut groups = Groups::default();
     let head = pass(text, trust, |piece| {
-        found.collect(&piece.root, &top, piece.continued)
+        groups.visit(&piece, |entity, around| found.collect(entity, around))
     })?;
     Ok(Metadata {
         stamp: head.stamp,
@@ -189,26 +189,8 @@ pub(super) fn is_no_service(element: &Element) -> bool {
 pub(super) fn registrar(element: &Element) -> Option<String> {
     let extensions = element.children(METADATA, "Extensions");
     let mut infos = extensions.flat_map(|one| one.children(PUBLICATION, "RegistrationInfo"));
-    let authority = infos.next()?.attribute("registrationAuthority")?;
-    Some(authority.trim().to_owned())
-}
-
-/// What the groups around an entity say about it.
-pub(super) struct Around {
-    pub(super) validity: Result<Validity, Error>,
-    pub(super) registrar: Option<String>,
-    /// How many they are.
-    depth: usize,
-}
-
-impl Around {
-    pub(super) fn new(validity: Validity, registrar: Option<String>) -> Self {
-        Self {
-            validity: Ok(validity),
-            registrar,
-            depth: 0,
-        }
-    }
+    let authority = infos.next()?.value("registrationAuthority")?;
+    Some(authority.to_owned())
 }
 
 /// The entities that were found so far.
@@ -218,42 +200,13 @@ struct Found<'a, W, K, T> {
     keep: K,
     /// The id of the last entity.
     last: String,
-    /// The registrar of the last group at each depth: a piece repeats only the tags of the groups that it continues.
-    registrars: BTreeMap<usize, Option<String>>,
     entities: BTreeMap<String, Result<T, Error>>,
 }
 
 impl<W: Fn(&str) -> bool, K: FnMut(ServiceProvider, &Element) -> T, T> Found<'_, W, K, T> {
-    /// Takes the wanted entities of an element that [`is_part`]. A mistake in a group costs only what is in it.
-    /// `continued` is as in [`Piece`], from this element on.
-    fn collect(
-        &mut self,
-        element: &Element,
-        around: &Around,
-        continued: usize,
-    ) -> Result<(), Error> {
-        if element.is(METADATA, "EntitiesDescriptor") {
-            let known = self.registrars.entry(around.depth).or_default();
-            if continued == 0 {
-                known.clone_from(&around.registrar);
-            }
-            *known = registrar(element).or(known.take());
-            let validity = around.validity.clone();
-            let inside = Around {
-                validity: validity.and_then(|around| Validity::read(element, around)),
-                registrar: known.clone(),
-                depth: around.depth + 1,
-            };
-            let mut continued = continued.saturating_sub(1);
-            for child in element.elements() {
-                if is_part(child) {
-                    self.collect(child, &inside, continued)?;
-                }
-                continued = 0;
-            }
-            return Ok(());
-        }
-        let id = match element.attribute("entityID") {
+    /// Takes an entity if it is wanted.
+    fn collect(&mut self, element: &Element, around: &Around) -> Result<(), Error> {
+        let id = match element.value("entityID") {
             Some(id) => id.to_owned(),
             // Its neighbour tells operators where it is.
             None => format!("(without entityID, after {})", self.last),

@@ -37,7 +37,7 @@ fn shorter<T: Ord>(a: Option<T>, b: Option<T>) -> Option<T> {
 }
 
 pub(super) fn moment(element: &Element, name: &'static str) -> Result<Option<Timestamp>, Error> {
-    let text = element.attribute(name);
+    let text = element.value(name);
     text.map(|text| time::read(text).ok_or(Error::Value(name)))
         .transpose()
 }

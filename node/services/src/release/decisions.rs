@@ -17,7 +17,7 @@ pub(super) fn sum_up(
     mut decided: Vec<Decision>,
     lacks: &[Decision],
 ) -> Vec<Decision> {
-    let requested = provider.metadata.requested_attributes.iter();
+    let requested = provider.requested.iter();
     decided.extend(requested.map(|one| {
         let rule = match one.is_required {
             true => Rule::NotGranted,
@@ -36,7 +36,7 @@ pub(super) fn sum_up(
     // What a policy would have released says more than that another one would not.
     decided.sort_by_key(|one| match one.rule {
         _ if one.released => 0,
-        Rule::NoValue | Rule::NoStudentIdentifier => 1,
+        Rule::NoValue | Rule::NoRequestedValue | Rule::NoStudentIdentifier => 1,
         Rule::NotGranted | Rule::NotRequestable | Rule::CategoryOff => 3,
         Rule::NotRequired | Rule::Stricter => 4,
         _ => 2,

@@ -4,6 +4,7 @@
 
 use castor_api::decisions::{Decision, Rule};
 
+use super::Merging;
 use super::provider::{CATEGORY, Ground, Provider};
 use crate::attributes::{self, Attributes};
 use crate::official::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID, is_same, plain};
@@ -181,14 +182,13 @@ impl Federation {
         let mut chosen = Attributes::new();
         for (name, ground) in self.grounds(provider) {
             let values = match ground.holds {
-                true => self.values(available, name, ground),
+                true => self.values(available, provider, name, ground),
                 false => Err(ground),
             };
             decisions.push(match values {
                 Ok(values) => {
-                    if attributes::get(&chosen, name).is_none() {
-                        chosen.push((name.to_owned(), values));
-                    }
+                    // One ground may stand for other values than another.
+                    Merging::Multivalued.merge(&mut chosen, vec![(name.to_owned(), values)]);
                     Decision::released(name, ground.rule, ground.detail)
                 }
                 Err(against) => Decision::held_back(name, against.rule, against.detail),
@@ -200,6 +200,7 @@ impl Federation {
     fn values(
         &self,
         available: &Attributes,
+        provider: &Provider<'_>,
         name: &str,
         ground: Ground<'_>,
     ) -> Result<Vec<String>, Ground<'static>> {
@@ -216,6 +217,12 @@ impl Federation {
                 begin.is_some_and(|begin| begin.eq_ignore_ascii_case(STUDENT_IDENTIFIER))
             });
             lack = Rule::NoStudentIdentifier;
+        }
+        if matches!(ground.rule, Rule::Required | Rule::RequiredFrom) && !values.is_empty() {
+            provider.retain_requested(&mut values, |one| {
+                one.is_required && is_same(&one.name, name)
+            });
+            lack = Rule::NoRequestedValue;
         }
         match values.is_empty() {
             true => Err(Ground::hold_back(lack, "")),
@@ -241,7 +248,6 @@ impl Federation {
             self.may_require(provider, has(Category::CodeOfConduct)),
         );
         let mut grounds = Grounds::new();
-        // Before the categories, one of which stands for only some values of its attribute.
         grounds.extend(self.always.iter().map(|name| (plain(name), gate)));
         grounds.extend(
             may_require
@@ -251,7 +257,7 @@ impl Federation {
         for (category, ground) in &categories {
             grounds.extend(category.attributes().iter().map(|name| (*name, *ground)));
         }
-        let mut requested = provider.metadata.requested_attributes.iter();
+        let mut requested = provider.requested.iter();
         if self.targeted_id || requested.any(|one| is_same(&one.name, TARGETED_ID)) {
             grounds.extend(research.map(|ground| (TARGETED_ID, ground)));
         }
@@ -305,7 +311,7 @@ impl Federation {
 
     /// *Security*: only `Name` says which attribute is meant. The registrar has checked that one, and not `FriendlyName`.
     fn required<'a>(&self, provider: &Provider<'a>, may: Ground<'a>) -> Grounds<'a> {
-        let requested = provider.metadata.requested_attributes.iter();
+        let requested = provider.requested.iter();
         let judged = requested.map(|one| {
             let name = plain(&one.name);
             let more = self.requestable.iter().map(|one| plain(one));
@@ -335,10 +341,10 @@ impl Federation {
             !is_withheld(name) && others.any(|(one, ground)| ground.holds && *one == name)
         };
         let wish = provider.claims(IDENTIFIER_REQUEST).next()?;
-        let name = match wish {
-            SUBJECT_ID | PAIRWISE_ID => wish,
+        let name = match wish.to_ascii_lowercase().as_str() {
+            SUBJECT_ID => SUBJECT_ID,
             "any" if is_granted(SUBJECT_ID) => return None,
-            "any" => PAIRWISE_ID,
+            PAIRWISE_ID | "any" => PAIRWISE_ID,
             _ => return None,
         };
         let ground = match may_ask {

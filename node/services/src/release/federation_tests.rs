@@ -125,6 +125,7 @@ impl ServiceAtHand {
         let (service, report) = self.read();
         let provider = Provider {
             metadata: &self.metadata,
+            requested: self.metadata.requested(None),
             is_verified: self.is_verified,
             requesters: &[],
             stored_name: self.stored_name,
@@ -226,6 +227,42 @@ fn a_trial_without_metadata_admits_nobody_and_shows_no_name() {
     let found = crate::trial::at_provider(&snapshot, (SERVICE, nothing), Some(user), 0);
     let person = found.person.unwrap();
     assert!(person.refused.is_some() && person.released.is_none());
+}
+
+#[test]
+fn a_service_gets_only_the_values_that_it_requests() {
+    const NAME: &str = "eduPersonEntitlement";
+    for policy in [
+        own(json!({ "categories": ["code-of-conduct"], "requestable": [NAME] })),
+        apereo("MetadataRequestedAttributes", json!({})),
+    ] {
+        for (requested, expected) in [
+            (["urn:a", "urn:x"], &["urn:a"][..]),
+            (["urn:a", "urn:b"], &["urn:a", "urn:b"]),
+            (["urn:a", ""], &["urn:a", "urn:b", "urn:c"]),
+            (["urn:x", "urn:y"], &[]),
+        ] {
+            let twice = format!("{NAME} {NAME}");
+            let service = ServiceAtHand::new(policy.clone(), "code-of-conduct", &twice);
+            let mut service = service.with(NAME, "urn:a urn:b urn:c");
+            for (one, values) in service
+                .metadata
+                .requested_attributes
+                .iter_mut()
+                .zip(requested)
+            {
+                one.values = values.split_whitespace().map(str::to_owned).collect();
+            }
+            let released = service.released();
+            let values = attributes::get(&released.attributes, NAME);
+            assert_eq!(values.unwrap_or_default(), expected, "{policy}");
+            let mut rules = released.decisions.iter().map(|one| one.rule);
+            assert_eq!(
+                rules.any(|rule| rule == Rule::NoRequestedValue),
+                expected.is_empty()
+            );
+        }
+    }
 }
 
 #[test]

@@ -222,10 +222,41 @@ impl Choice {
                 return asked.provider.map(of).unwrap_or_default();
             }
             Self::Requested { .. } => {
-                return Self::Allowed(self.wanted(asked)).of(available, asked, decided);
+                chosen = Self::Allowed(self.wanted(asked)).of(available, asked, decided);
+                self.retain_requested(&mut chosen, asked, decided);
             }
         }
         chosen
+    }
+
+    /// Keeps only the values that a SAML service requests of these attributes.
+    fn retain_requested(
+        &self,
+        chosen: &mut Attributes,
+        asked: Recipient<'_>,
+        decided: &mut Vec<Decision>,
+    ) {
+        let (
+            Self::Requested {
+                by_friendly_name, ..
+            },
+            Some(provider),
+        ) = (self, asked.provider)
+        else {
+            return;
+        };
+        for (name, values) in chosen.iter_mut().filter(|(_, values)| !values.is_empty()) {
+            provider.retain_requested(values, |one| match by_friendly_name {
+                true => one
+                    .friendly_name
+                    .as_ref()
+                    .is_some_and(|own| is_same(own, name)),
+                false => is_same(&one.name, name),
+            });
+            if values.is_empty() {
+                decided.push(Decision::held_back(plain(name), Rule::NoRequestedValue, ""));
+            }
+        }
     }
 
     /// The attributes that it releases if the person has them, as far as it names any.
@@ -244,10 +275,7 @@ impl Choice {
                 by_friendly_name,
                 allowed,
             } => {
-                let requested = asked
-                    .provider
-                    .iter()
-                    .flat_map(|one| &one.metadata.requested_attributes);
+                let requested = asked.provider.iter().flat_map(|one| one.requested);
                 let names = requested.filter_map(|one| match by_friendly_name {
                     true => one.friendly_name.clone(),
                     false => Some(one.name.clone()),

@@ -5,7 +5,7 @@
 
 use castor_api::decisions::Rule;
 use castor_config as config;
-use castor_saml::metadata::ServiceProvider;
+use castor_saml::metadata::{RequestedAttribute, ServiceProvider};
 
 use crate::pattern::Pattern;
 use crate::saml::EntityFilter;
@@ -18,6 +18,8 @@ pub const CATEGORY: &str = "http://macedir.org/entity-category";
 pub struct Provider<'a> {
     /// What its metadata says.
     pub metadata: &'a ServiceProvider,
+    /// The attributes that it requests: the set of its metadata that the request selects.
+    pub requested: &'a [RequestedAttribute],
     /// Whether the signature of the metadata was checked.
     pub is_verified: bool,
     /// On whose behalf it asks, if its request says so and has a good signature.
@@ -59,9 +61,20 @@ impl<'a> Ground<'a> {
 
 impl<'a> Provider<'a> {
     /// The values that the metadata has for an entity attribute, confirmed or not.
-    pub(super) fn claims(&self, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let values = self.metadata.entity_attributes.get(name);
-        values.into_iter().flatten().map(|value| value.trim())
+    pub(super) fn claims<'n>(&self, name: &'n str) -> impl Iterator<Item = &'a str> + use<'a, 'n> {
+        self.metadata
+            .entity_attribute(name)
+            .map(|value| value.trim())
+    }
+
+    /// Keeps the values that are wanted by a request that `is_meant`. Metadata can request an attribute several times.
+    pub(super) fn retain_requested(
+        &self,
+        values: &mut Vec<String>,
+        is_meant: impl Fn(&RequestedAttribute) -> bool,
+    ) {
+        let requests: Vec<_> = self.requested.iter().filter(|one| is_meant(one)).collect();
+        values.retain(|value| requests.iter().any(|one| one.wants(value)));
     }
 
     /// What follows from a claim of the metadata.

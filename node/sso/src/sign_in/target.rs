@@ -125,6 +125,8 @@ pub enum LoginRefusal {
     Elsewhere(String),
     /// Castor could not answer the application after the sign-in.
     NotSetUp,
+    /// The server that knows the service does not answer. The user should try again.
+    Unavailable,
 }
 
 impl From<FormError> for LoginRefusal {

@@ -1,12 +1,13 @@
 //! What requests can change about the names and attributes that the services of a federation get.
 
 use castor_api::decisions::Rule;
+use castor_proto::ticket::Principal;
 use castor_saml::binding::{Kind, redirect};
 use castor_saml::message::AuthnRequest;
 use castor_saml::namespace::{ASSERTION, PROTOCOL};
 use castor_saml::xml::{Draft, Element};
 
-use super::application::{REDIRECT_SSO, Stage, WIKI, in_seconds, metadata, sent, url};
+use super::application::{REDIRECT_SSO, Stage, WIKI, in_seconds, metadata, now, sent, url};
 use super::fields::{PERSISTENT, TRANSIENT, answer_to, answered, name_id, refusal, request};
 use crate::util::Browser;
 
@@ -93,6 +94,76 @@ async fn a_requester_counts_only_in_a_signed_request() {
     assert!(attributes(&other).is_empty());
     let unsigned = redirect::url(REDIRECT_SSO, Kind::Request, &lab, None, None).unwrap();
     assert!(attributes(&sent(&stage.get(&mut browser, &unsigned).await)).is_empty());
+}
+
+#[tokio::test]
+async fn a_request_selects_its_attributes_by_index() {
+    let policy = r#", "attributeReleasePolicy": {"@class": "MetadataRequestedAttributesAttributeReleasePolicy"}"#;
+    let sets = "<AttributeConsumingService index='1'><RequestedAttribute Name='mail'/></AttributeConsumingService>\
+                <AttributeConsumingService index='2'><RequestedAttribute Name='memberOf'/></AttributeConsumingService>";
+    let stage = Stage::of(&metadata(WIKI, sets), policy, vec![]).await;
+    let (text, mut browser) = (request().write().into_text(), Browser::new());
+    for (index, expected) in [
+        ("2", "memberOf"),
+        ("1", "mail"),
+        ("", "mail"),
+        ("9", "mail"),
+    ] {
+        let with_index = format!(" AttributeConsumingServiceIndex='{index}' ID=");
+        let response = answered(&stage, &mut browser, &text.replace(" ID=", &with_index)).await;
+        assert_eq!(attributes(&response), [expected], "{index}");
+    }
+}
+
+#[tokio::test]
+async fn older_names_of_formats_are_understood() {
+    let old = "urn:mace:shibboleth:1.0:nameIdentifier";
+    let listed = format!("<NameIDFormat>{old}</NameIDFormat>");
+    let stage = Stage::of(&metadata(WIKI, &listed), "", vec![]).await;
+    for (wanted, expected) in [
+        ("", TRANSIENT),
+        (old, TRANSIENT),
+        (
+            "urn:oasis:names:tc:SAML:1.1:nameid-format:Unspecified",
+            TRANSIENT,
+        ),
+        ("urn:oasis:names:tc:SAML:1.0:assertion#emailAddress", MAIL),
+        (
+            " urn:oasis:names:tc:saml:2.0:nameid-format:emailaddress",
+            MAIL,
+        ),
+    ] {
+        let asked = AuthnRequest {
+            name_id_format: Some(wanted.to_owned()),
+            ..request()
+        };
+        let response = answer_to(&stage, &asked).await;
+        assert_eq!(
+            name_id(&response).attribute("Format"),
+            Some(expected),
+            "{wanted}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_trial_warns_of_an_unencrypted_assertion() {
+    let old = "<EncryptionMethod Algorithm='http://www.w3.org/2001/04/xmlenc#tripledes-cbc'/></KeyDescriptor>";
+    let metadata = metadata(WIKI, "").replace("</KeyDescriptor>", old);
+    let fields = r#", "encryptAssertions": true, "encryptionOptional": true"#;
+    let stage = Stage::of(&metadata, fields, vec![]).await;
+    let node = &stage.cluster.nodes[0];
+    let (config, service) = (node.sso.config.load(), node.sso.services.by_id(90).unwrap());
+    let user = Principal {
+        id: "ada".to_owned(),
+        attributes: Vec::new(),
+    };
+    let trial = node.saml.try_visit(&config, now(), &service, WIKI, &user);
+    let warning = trial.unwrap().unwrap().warning.unwrap();
+    assert!(
+        warning.contains("unencrypted") && warning.contains("RSA-OAEP"),
+        "{warning}"
+    );
 }
 
 #[test]

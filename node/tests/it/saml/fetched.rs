@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
+use axum::http::StatusCode;
 use castor_saml::binding::POST;
 use castor_saml::keys::Credential;
 use castor_saml::namespace::PROTOCOL;
@@ -70,4 +71,25 @@ async fn a_refused_address_is_told_with_the_age_of_the_copy() {
         said.contains("the copy of its metadata was 0 minutes old"),
         "{said}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outage_of_the_query_server_is_a_temporary_error() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let server = Router::new().fallback(|| std::future::ready(StatusCode::SERVICE_UNAVAILABLE));
+    tokio::spawn(async move { axum::serve(listener, server).await });
+    let certificate = concat!(env!("CARGO_MANIFEST_DIR"), "/saml/testdata/sp.crt");
+    let stage = Stage::fetching(&format!("http://{address}/entities/{{0}}"), certificate).await;
+    let request = request_from(SHOP, &[]);
+    let path = redirected(REDIRECT_SSO, request.text(), None, &own_key());
+    let answer = stage.get(&mut Browser::new(), &path).await;
+    assert!(answer.status.is_server_error(), "{answer:?}");
+    assert!(answer.body.contains("Please try again"), "{answer:?}");
+    // Only what is written can be found.
+    stage.cluster.audit(0);
+    let operators = &stage.cluster.nodes[0].operators;
+    let path = "/admin/v1/refusals?limit=1";
+    let (_, said) = operators.ask_at(Who::Socket, "GET", path, "").await;
+    assert!(said.contains("status 503"), "{said}");
 }

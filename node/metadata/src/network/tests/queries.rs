@@ -333,3 +333,25 @@ async fn a_thousand_applications_in_use_do_not_shut_out_the_next() {
     assert_eq!(follower.visit(WIKI, now()).await.as_deref(), Ok(NEW));
     assert_eq!(feed.copies(&documents.versions().read()).len(), 1_001);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outage_is_told_apart_from_an_unknown_service_also_behind_a_bad_file() {
+    let (folder, publisher) = (tempfile::tempdir().unwrap(), Publisher::start().await);
+    let missing = format!("file:{}", folder.path().join("missing.xml").display());
+    let definitions = [
+        definition(1, ".+", &missing, json!({})),
+        definition(2, ".+", &publisher.url("/entities/{0}"), json!({})),
+    ];
+    let follower = Follower::alone(&publisher, folder.path(), &definitions).await;
+    follower.look(now()).await;
+    let unknown = follower.visit(SHOP, now()).await.unwrap_err();
+    publisher.answer_about(WIKI, 503, "");
+    for _ in 0..2 {
+        let why = follower.visit(WIKI, now()).await.unwrap_err();
+        assert!(why.ends_with("failed: status 503"), "{why}");
+    }
+    assert_eq!(follower.visit(SHOP, now()).await, Err(unknown));
+    publisher.answer_about(WIKI, 200, entity(WIKI, NEW, 5).text());
+    let later = now() + minutes(2);
+    assert_eq!(follower.visit(WIKI, later).await.as_deref(), Ok(NEW));
+}

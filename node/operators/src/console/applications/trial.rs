@@ -122,7 +122,8 @@ impl Trial {
             let Ok(found) = trying.await else {
                 return self.typed();
             };
-            let problem = found.problem.as_deref();
+            let warning = found.person.as_ref().and_then(|one| one.warning.as_deref());
+            let problem = found.problem.as_deref().or(warning);
             return self.with(context! { is_saml => true, problem, ..outcome(&found) });
         }
         if protocol.has_clients() {

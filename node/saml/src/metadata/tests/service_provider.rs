@@ -104,6 +104,33 @@ fn a_service_is_read_with_everything_it_says() {
 }
 
 #[test]
+fn an_index_selects_the_requested_attributes() {
+    let service = one(&full()).unwrap();
+    assert_eq!(service.requested(Some(1))[0].name, "urn:oid:2.5.4.4");
+    for index in [None, Some(2), Some(9)] {
+        assert_eq!(service.requested(index), service.requested_attributes);
+    }
+}
+
+#[test]
+fn empty_values_blanks_and_letter_case_do_not_change_a_service() {
+    let text = full();
+    for (from, to) in [
+        ("entityID=\"", "entityID=\" "),
+        ("bindings:HTTP-POST", "bindings:http-post "),
+        ("use=\"signing\"", "use=\"Signing\""),
+        ("<m:KeyDescriptor>", "<m:KeyDescriptor use=''>"),
+        ("AuthnRequestsSigned", "validUntil='' AuthnRequestsSigned"),
+        ("/soap\"", "/soap\" ResponseLocation=''"),
+        ("<m:NameIDFormat>", "<m:NameIDFormat/><m:NameIDFormat>"),
+        (" Name=\"", " NameFormat='' Name=\" "),
+    ] {
+        assert!(text.contains(from), "{from}");
+        assert_eq!(one(&text.replace(from, to)), one(&text), "{to}");
+    }
+}
+
+#[test]
 fn a_response_goes_only_where_the_metadata_says() {
     let service = one(&full()).unwrap();
     let choose = |index, url, binding| {

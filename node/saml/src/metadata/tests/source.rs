@@ -248,6 +248,41 @@ fn entities_are_found_in_groups_and_have_their_validity() {
 }
 
 #[test]
+fn entities_inherit_the_attributes_of_their_groups_in_every_piece() {
+    let category = |value: &str| {
+        format!(
+            "<Extensions><EntityAttributes xmlns='urn:oasis:names:tc:SAML:metadata:attribute'>\
+             <Attribute xmlns='urn:oasis:names:tc:SAML:2.0:assertion' Name='category'>\
+             <AttributeValue>{value}</AttributeValue></Attribute></EntityAttributes></Extensions>"
+        )
+    };
+    let many: String = (0..500).map(|n| small(&n.to_string(), "")).collect();
+    let own = small("own", "").replacen('>', &format!(">{}", category("own")), 1);
+    let inner = group("", &[category("inner"), many, own].concat());
+    let sibling = group("", &small("sibling", ""));
+    let text = group(
+        "",
+        &[category("outer"), inner, sibling, small("last", "")].concat(),
+    );
+    assert!(text.len() > 2 * LENGTH);
+    let found = all(&text).unwrap().entities;
+    for (id, expected) in [
+        ("0", "inner outer"),
+        ("499", "inner outer"),
+        ("own", "own inner outer"),
+        ("sibling", "outer"),
+        ("last", "outer"),
+    ] {
+        let values = found[id].as_ref().unwrap().entity_attribute("category");
+        assert_eq!(
+            values.cloned().collect::<Vec<_>>().join(" "),
+            expected,
+            "{id}"
+        );
+    }
+}
+
+#[test]
 fn metadata_that_somebody_gave_by_hand_counts_after_its_end() {
     let by_hand = Trust {
         by_hand: true,

@@ -148,7 +148,8 @@ impl RequestContext<'_> {
             LoginRefusal::Service => self.error(ErrorKind::Service),
             LoginRefusal::Untrusted => self.error(ErrorKind::Request),
             LoginRefusal::Elsewhere(url) => self.redirect(url),
-            LoginRefusal::NotSetUp => self.error(ErrorKind::Failed),
+            // Not 503: a proxy would take the node out of service for the outage of another server.
+            LoginRefusal::NotSetUp | LoginRefusal::Unavailable => self.error(ErrorKind::Failed),
         }
     }
 
