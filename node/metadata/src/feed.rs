@@ -239,7 +239,8 @@ impl Feed {
         let certificates = self.signature.as_ref().map(|signature| {
             let path = &signature.certificate;
             let says = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-            let text = std::fs::read_to_string(path).map_err(|error| says(&error))?;
+            let text =
+                castor_config::pem::read_certificate_text(path).map_err(|error| says(&error))?;
             Certificate::read_all(&text).map_err(|error| says(&error))
         });
         certificates.transpose()

@@ -164,7 +164,7 @@ fn change(asked: &NodeAndFormat, path: &str, kid: &str) -> Done {
 /// The key that signed there signs here, too.
 fn import(file: &std::path::Path, asked: &NodeAndFormat) -> Done {
     let shown = || file.display().to_string();
-    let text = std::fs::read_to_string(file).map(Zeroizing::new);
+    let text = castor_config::source::read_bounded(file).map(Zeroizing::new);
     let mut keys = jwk::read_keystore(&text.with_context(shown)?).with_context(shown)?;
     keys.sort_by_key(|key| key.state != jwk::State::Current);
     let mut answer = Value::Null;

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use castor_config::Outbound;
+use castor_config::pem;
 use castor_config::source::read_bounded;
 use http::HeaderValue;
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use zeroize::Zeroizing;
-use castor_config::pem;
 
 /// The trusted authorities; cheap to clone.
 #[derive(Clone)]

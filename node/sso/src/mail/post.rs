@@ -236,7 +236,8 @@ fn tls(host: &str, ca_file: Option<&Path>) -> Result<TlsParameters, String> {
     let mut tls = TlsParameters::builder(host.to_owned());
     if let Some(file) = ca_file {
         let wrong = |says: String| format!("mail.ca_file: {}: {says}", file.display());
-        let text = read_bounded(file).map_err(|error| wrong(error.to_string()))?;
+        let text = castor_config::pem::read_certificate_text(file)
+            .map_err(|error| wrong(error.to_string()))?;
         let authorities = Certificate::from_pem(text.as_bytes());
         let authorities = authorities.map_err(|error| wrong(error.to_string()))?;
         tls = tls.add_root_certificate(authorities);

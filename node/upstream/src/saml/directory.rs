@@ -18,7 +18,6 @@ use crate::calls::{Calls, Question};
 use crate::exchange::{Cause, Failure, invalid};
 use crate::fetched::{Fetched, Need};
 use crate::millis;
-use crate::provider::secret;
 
 /// Longest metadata, and longest that is about one provider, in bytes.
 const WHOLE_MAX: usize = 32 << 20;
@@ -60,8 +59,10 @@ impl Listing {
 impl Directory {
     pub(super) fn open(settings: &upstream::Saml) -> Result<Self, String> {
         let signers = settings.signer_file.as_ref().map(|path| {
-            let read = Certificate::read_all(&secret("saml.signer_file", path)?);
-            read.map_err(|error| format!("saml.signer_file: {}: {error}", path.display()))
+            let wrong = |says: String| format!("saml.signer_file: {}: {says}", path.display());
+            let text = castor_config::pem::read_certificate_text(path)
+                .map_err(|error| wrong(error.to_string()))?;
+            Certificate::read_all(&text).map_err(|error| wrong(error.to_string()))
         });
         let signers: Option<Arc<[Certificate]>> = signers.transpose()?.map(Into::into);
         let now = clock::Clock::system().timestamp();

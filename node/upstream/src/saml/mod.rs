@@ -28,7 +28,7 @@ use crate::calls::Calls;
 use crate::exchange::{Cause, Claims, Failure, Hop, Message, Request, invalid};
 use crate::fetched::Need;
 use crate::millis;
-use crate::provider::{Provider, secret};
+use crate::provider::Provider;
 use directory::{Directory, ENTITY_ID_MAX};
 
 pub(crate) struct Saml {
@@ -62,8 +62,9 @@ fn best(endpoints: &[Endpoint]) -> Option<&Endpoint> {
 impl Saml {
     pub(crate) fn open(settings: &upstream::Saml) -> Result<Self, String> {
         let keys = settings.key_files.iter().map(|path| {
-            let text = secret("saml.key_files", path)?;
             let wrong = |says: String| format!("saml.key_files: {}: {says}", path.display());
+            let text =
+                castor_config::pem::read_text(path).map_err(|error| wrong(error.to_string()))?;
             let key = Credential::read(&text, &text);
             let key = key.map_err(|error| {
                 wrong(format!(

@@ -60,10 +60,7 @@ fn generator(mut provider: Fields<'_, '_>) -> Option<PersistentId> {
     };
     match provider.object("persistentIdGenerator") {
         Some(mut generator) => {
-            id.salt = generator
-                .required_text("salt", 1024)
-                .unwrap_or_default()
-                .into();
+            id.salt = generator.salt().into();
             id.attribute = generator.text("attribute");
             generator.finish(Unknown::Refuse);
         }
