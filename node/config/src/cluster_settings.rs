@@ -79,7 +79,7 @@ pub fn written(key: &str, typed: &str) -> Result<String, Unfit> {
     let spec = shareable(key).map_err(Unfit::Wrong)?;
     let (value, text) = ((spec.typed)(typed), typed.trim());
     // The bracket would become a part of the first item.
-    if value.is_array() && text.starts_with('[') && !text.contains(']') {
+    if (spec.typed)("[]").is_array() && text.starts_with('[') && !text.contains(']') {
         return Err(Unfit::Wrong(format!("{key}: the list lacks its closing ]")));
     }
     Ok(value.to_string())

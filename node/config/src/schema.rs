@@ -173,7 +173,10 @@ impl<'a> Reader<'a> {
         let parsed = match parsed {
             Ok(parsed) => parsed,
             Err(mismatch) => {
-                let found = if T::SECRET {
+                let has_password = value
+                    .as_str()
+                    .is_some_and(|text| text.contains("://") && text.contains('@'));
+                let found = if T::SECRET || has_password {
                     "something else".to_owned()
                 } else {
                     describe_found(&value)

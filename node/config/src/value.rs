@@ -118,7 +118,7 @@ impl<T: ListItem> Value for Vec<T> {
             Some([whole])
                 if listed.is_none()
                     && *whole != text
-                    && (whole.starts_with('[') || !whole.contains('=')) =>
+                    && (whole.starts_with('[') || split_list(whole).is_some()) =>
             {
                 Self::text_to_toml(whole)
             }
@@ -289,6 +289,7 @@ mod tests {
             (format!("\"{group}\""), &[group]),
             (format!("[jane, '{group}']"), &["jane", group]),
             ("\"jane,o'brien\"".to_owned(), &["jane", "o'brien"]),
+            ("\"role=a,role=b\"".to_owned(), &["role=a", "role=b"]),
             ("jane, ou=it,".to_owned(), &["jane", "ou=it"]),
         ] {
             assert_eq!(read_list(&text).unwrap(), items, "{text}");

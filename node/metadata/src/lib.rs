@@ -132,11 +132,8 @@ impl Unknown {
     /// closed while its metadata is broken. That of a federation covers the services of all other federations, too.
     pub fn tries_next(&self, service: &RegisteredService) -> bool {
         match self {
-            Self::Elsewhere | Self::Unavailable { .. } => true,
-            Self::Metadata(_) => {
-                service.release.federations().next().is_some()
-                    || service.covers(STRANGER) == Ok(true)
-            }
+            Self::Elsewhere => true,
+            Self::Metadata(_) | Self::Unavailable { .. } => service.covers(STRANGER) == Ok(true),
             Self::Definition | Self::NotRead | Self::Old => false,
         }
     }

@@ -108,7 +108,7 @@ impl Oidc {
                 let why = Why::new(Reason::MalformedRequest, Some(id)).saying(&says);
                 let action = Action::ServiceAccessEnforcementTriggered;
                 context.audit_refusal(action, None, format!("{id}: {says}"), why);
-                send_response(&context, &sender, &registered.name, Err(error))
+                send_response(context, &sender, &registered.name, Err(error))
             }
         }
     }

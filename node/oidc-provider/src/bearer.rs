@@ -21,7 +21,12 @@ use castor_sso::gate::{
 use castor_sso::sign_in::request::RequestContext;
 
 /// The claim of a JWT with the sealed token.
-const SEALED: &str = "castor_token";
+const SEALED: &str = "sealed_token";
+/// The claims for authorization (RFC 9068, 2.2.3.1), and the most bytes of each in a JWT, which must fit into a header.
+const MEMBERSHIPS: [&str; 3] = ["groups", "roles", "entitlements"];
+const MEMBERSHIPS_MAX: usize = 3 << 10;
+/// The claim that names those that were too long, so that an API can tell them from empty ones.
+const OMITTED: &str = "omitted_claims";
 
 /// An access token that is valid now.
 pub(crate) struct Bearer {
@@ -71,6 +76,16 @@ impl Oidc {
             return Ok(sealed.clone());
         };
         let mut claims = claims().ok_or(Error::Grant)?;
+        let is_long = |name: &&str| {
+            claims
+                .get(*name)
+                .is_some_and(|values| values.to_string().len() > MEMBERSHIPS_MAX)
+        };
+        let omitted: Vec<&str> = MEMBERSHIPS.into_iter().filter(is_long).collect();
+        if !omitted.is_empty() {
+            claims.retain(|name, _| !omitted.contains(&name.as_str()));
+            claims.insert(OMITTED.to_owned(), omitted.into());
+        }
         claims.insert(SEALED.to_owned(), sealed.to_string().into());
         let signed = sign(Kind::AccessToken, &claims, &key.kid, &key.private);
         Ok(signed
@@ -173,12 +188,11 @@ pub(crate) fn describe_user_token(
         auth_time(context, &grant.authorized)
             .map(|time| ("auth_time".to_owned(), time.as_second().into())),
     );
-    // RFC 9068, 2.2.3.1
     claims.extend(
         released
             .claims
             .into_iter()
-            .filter(|(name, _)| ["groups", "roles", "entitlements"].contains(&name.as_str())),
+            .filter(|(name, _)| MEMBERSHIPS.contains(&name.as_str())),
     );
     Some(claims)
 }

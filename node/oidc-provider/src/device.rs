@@ -285,7 +285,7 @@ impl Onward for DeviceLogin {
                 acr: Vec::new(),
                 nonce: None,
                 challenge: None,
-                resources: Vec::new(),
+                resources: self.wanted.resources.clone(),
             },
         );
         let question = gives.and_then(|gives| {

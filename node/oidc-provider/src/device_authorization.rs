@@ -69,6 +69,8 @@ impl Sealed for DeviceCode {
 pub(crate) struct DeviceRequest {
     pub(crate) client: String,
     pub(crate) scopes: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) resources: Vec<String>,
     /// When the codes expire, in ticket time.
     pub(crate) until: u64,
 }
@@ -113,6 +115,8 @@ impl Oidc {
         // Strangers send users codes, and hope for a yes. What they get must end with the session.
         let scopes = scopes.filter(|scope| *scope != OFFLINE_ACCESS);
         let scopes: Vec<String> = scopes.map(str::to_owned).collect();
+        let resources = castor_oidc::resources(form.iter())?;
+        crate::token::select_audiences(context, &client, &[], &resources)?;
         let is_openid = terms.has_openid && scopes.iter().any(|scope| scope == OPENID);
         // Nobody shall type a password for nothing.
         let is_able = sso.receives() && (!is_openid || self.signs(terms.signing));
@@ -123,6 +127,7 @@ impl Oidc {
         let wanted = DeviceRequest {
             client: terms.client_id.clone(),
             scopes,
+            resources,
             until: sso.replica.now() + u64::from(life_s) * 1000,
         };
         let (user_code, right) = store_request(context, &wanted, life).await?;

@@ -15,12 +15,14 @@ use serde::{Deserialize, Serialize};
 use crate::Oidc;
 use crate::claims::acr;
 use crate::claims::release_claims;
+use crate::client::audit_refusal;
 use crate::client::find_client;
 use crate::code::Code;
 use crate::disclosure::{describe_release, needs_consent};
 use crate::issuer::Issuer;
 use crate::sealed::seal;
 use crate::single_claims::SingleClaims;
+use castor_ops::audit::Reason;
 use castor_services::RegisteredService;
 use castor_services::contexts::{Context, without_passkeys};
 use castor_services::factors::Factor;
@@ -205,6 +207,18 @@ impl CodeResponder {
             && (!is_stable || released().is_some())
     }
 
+    fn audit_missing_subject(&self, context: &RequestContext<'_>, user: UserView<'_>) {
+        if release_claims(context, user, &self.pending.request.scopes, &[]).is_none() {
+            let cause = "sub needs the account's id, which the directory did not return: let bind_dn read person_id, or set subjectType to public";
+            audit_refusal(
+                context,
+                &self.pending.sender.client_id,
+                Reason::NoUserName,
+                cause,
+            );
+        }
+    }
+
     /// The single claims that the client wants and gets.
     fn single_claims(&self, context: &RequestContext<'_>, user: UserView<'_>) -> SingleClaims {
         let request = &self.pending.request;
@@ -241,7 +255,10 @@ impl Onward for CodeResponder {
             let may_ask = !request.prompt.none && !self.pending.force;
             return match again.into_flow(context).filter(|_| may_ask) {
                 Some(flow) => redirect_to_login(context, &flow, false),
-                None => send_response(context, sender, name, Err(Error::LoginRequired)),
+                None => {
+                    self.audit_missing_subject(context, user);
+                    send_response(context, sender, name, Err(Error::LoginRequired))
+                }
             };
         }
         let demanded = request.claims.essential_acr.as_slice();

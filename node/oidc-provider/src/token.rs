@@ -119,10 +119,15 @@ pub(crate) fn select_audiences(
     granted: &[String],
     requested: &[String],
 ) -> Result<Vec<String>, Error> {
-    client.terms().select_audiences(granted, requested).ok_or_else(|| {
-  audit_refusal(context, client.id(), Reason::WrongTokenRequest, "it asks for a resource that is not in its audience, or was not in its first request");
-  Error::Target
- })
+    let cause =
+        "it asks for a resource that is not in its audience, or was not in its first request";
+    client
+        .terms()
+        .select_audiences(granted, requested)
+        .ok_or_else(|| {
+            audit_refusal(context, client.id(), Reason::WrongTokenRequest, cause);
+            Error::Target
+        })
 }
 
 /// A client discards its grant after `invalid_grant`, so a temporary denial must not say that.

@@ -380,7 +380,8 @@ mod tests {
             claims[name] = value.clone();
         }
         let key = &private_keys()[0];
-        let claims = claims.as_object().unwrap();
+        let claims = claims.as_object_mut().unwrap();
+        claims.retain(|_, value| !value.is_null());
         let token = jws::sign(Kind::ClientAssertion, claims, &key.kid, &key.key)?;
         let body = [
             ("client_assertion", &*token),
@@ -401,6 +402,12 @@ mod tests {
         assert_eq!((&*verified.jti, verified.expires.as_second()), ("1", 1120));
         let endpoint = json!({ "aud": ["x", "https://sso.example.org/cas/oidc/token"] });
         assert!(assertion(&endpoint).is_ok());
+        let bare = |exp| {
+            assertion(&json!({ "exp": exp, "iat": null, "jti": null }))
+                .unwrap()
+                .jti
+        };
+        assert!(bare(1060) == bare(1060) && bare(1060) != bare(1061));
         assert!(assertion(&json!({ "exp": 4600, "iat": null })).is_err());
         for (changed, error) in [
             (json!({ "iss": "other" }), Error::Claim("iss")),
@@ -413,7 +420,6 @@ mod tests {
             (json!({ "iat": 1061 }), Error::Time),
             (json!({ "nbf": 1061 }), Error::Time),
             (json!({ "exp": "1060" }), jws::Error::Claim("exp").into()),
-            (json!({ "jti": "" }), jws::Error::Claim("jti").into()),
             (json!({ "sub": 1 }), jws::Error::Claim("sub").into()),
         ] {
             assert_eq!(assertion(&changed), Err(error), "{changed}");

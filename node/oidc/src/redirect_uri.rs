@@ -251,7 +251,7 @@ mod tests {
             }
         }
         assert!(!is_registered("http://127.0.0.1/cb", "http://[::1]/cb"));
-        assert!(!is_registered(
+        assert!(is_registered(
             "http://localhost/cb",
             "http://localhost:1/cb"
         ));

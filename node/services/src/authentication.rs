@@ -103,7 +103,9 @@ pub enum UnknownCause {
     #[error("it is too large for a session, and the rule is newer than the login")]
     TooLarge,
     /// The IdP sent a link in place of the values.
-    #[error("the IdP sent a link in place of its values")]
+    #[error(
+        "the IdP sent a link in place of its values; let it send only the groups that are assigned to Castor"
+    )]
     Withheld,
     /// An optional source did not answer.
     #[error("its source did not answer")]
@@ -553,9 +555,11 @@ impl<'a> AuthenticationMut<'a> {
     /// Takes over the login of `before`, for attributes that were read from the sources again.
     pub fn inherit(&mut self, before: Authentication<'_>) {
         let added = before.upstream().unwrap_or_default().added;
-        let is_of_login = |name: &str| {
-            is_mark(name) && !name.starts_with(UNKNOWN) && !name.starts_with(ACCOUNT_ID)
-        };
+        let is_of_login = |name: &str| is_mark(name) && !name.starts_with(UNKNOWN);
+        // `sub` is made from the id, and must not change within a grant.
+        if before.data(ACCOUNT_ID).is_some() {
+            self.0.retain(|(name, _)| !name.starts_with(ACCOUNT_ID));
+        }
         let kept = before
             .0
             .iter()

@@ -281,9 +281,11 @@ impl RegisteredService {
             .get("email")
             .and_then(Value::as_str)
             .filter(|_| terms.has_openid)
+            && !is_from_upstream(person, address)
         {
-            let is_verified = names.is_email_verified && !is_from_upstream(person, address);
-            claims.entry(EMAIL_VERIFIED).or_insert(is_verified.into());
+            claims
+                .entry(EMAIL_VERIFIED)
+                .or_insert(names.is_email_verified.into());
         }
         let subject = match &terms.subject {
             Subject::Public => released.user,
@@ -347,7 +349,7 @@ fn stable_subject(user: &Principal) -> Option<String> {
     }
 }
 
-/// Whether an IdP has sent this value. The institution has not verified it then.
+/// Whether an IdP has sent this value. Castor does not know then whether it is verified.
 fn is_from_upstream(user: &Principal, value: &str) -> bool {
     let added = Authentication::of(user)
         .upstream()

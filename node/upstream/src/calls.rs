@@ -106,7 +106,6 @@ impl<'a> Calls<'a> {
             Err(error @ CallError::Tls(..)) => Err(Cause::Silent.because(format!(
                 "{error}; an authority of your own belongs in outbound.ca_file"
             ))),
-            Err(error @ CallError::Proxy(..)) => Err(invalid(error)),
             Err(error @ (CallError::Connect(..) | CallError::Name(_))) => {
                 Err(Cause::Silent.because(format!("{error}; behind a proxy, set outbound.proxy")))
             }

@@ -116,7 +116,12 @@ impl Provider {
             .filter(|_| self.has_hosted_domains());
         let domain = scope_of(&value).or(hosted.map(String::as_str));
         if !settings.domains.is_empty() && !domain.is_some_and(|it| self.has_domain(it)) {
-            return refuse(format!("domains: {user} is not in one of them"));
+            let claim = if self.has_hosted_domains() && scope_of(&value).is_none() {
+                "hd"
+            } else {
+                user
+            };
+            return refuse(format!("domains: {claim} is not in one of them"));
         }
         for (name, wanted) in &settings.require {
             if claims.withholds(name) {

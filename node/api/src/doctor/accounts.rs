@@ -31,6 +31,9 @@ pub(super) fn examine_subjects(picture: &Picture) -> Option<Outcome> {
         ""
     };
     let named = all.get(..NAMED_MAX).unwrap_or(all).join(", ");
-    (!all.is_empty()).then(|| Outcome::Untested(format!("sub is the user name at {named}{more}, so the next owner of a name gets the account there. \
-             If you reuse names, move the accounts there to the new sub, and set subjectType to stable")))
+    let why = format!(
+        "sub is the user name at {named}{more}, so the next owner of a name gets the account there. \
+         If you reuse names, set subjectType to stable, and link the accounts there again"
+    );
+    (!all.is_empty()).then_some(Outcome::Untested(why))
 }

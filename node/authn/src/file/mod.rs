@@ -495,8 +495,14 @@ fn parse(text: &str, previous: Option<&Users>, rng: &Rng) -> Result<Users, Mista
     }
     let mut by_name = collect_users(entries.good, &mut spoilt, &mut mistakes);
     if let (Some(line), Some(previous)) = (entries.truncated_at, previous) {
-        let kept = previous.behind_truncation(&by_name, &spoilt, line);
-        if !kept.is_empty() {
+        let mut kept = previous.behind_truncation(&by_name, &spoilt, line);
+        // With nobody behind it, this is a mistake in the last entry, which must not revive an old password.
+        if kept
+            .iter()
+            .all(|user| spoilt.contains_key(&user.principal.id))
+        {
+            kept.clear();
+        } else {
             let says = format!(
                 "the file ends within this entry; the old content stays in force from here on, for {} of the users",
                 kept.len()

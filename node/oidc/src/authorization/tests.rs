@@ -98,7 +98,7 @@ fn each_mistake_has_its_own_code() {
     );
     for (name, value) in [
         ("state", "twice"),
-        ("response_mode", "fragment"),
+        ("response_mode", "jwt"),
         ("prompt", "none login"),
         ("max_age", "-1"),
         ("max_age", "soon"),

@@ -160,10 +160,10 @@ actions! {
     TokensCreated = "OAUTH2_ACCESS_TOKEN_RESPONSE_CREATED",
     /// An application asked for tokens and got none.
     TokensNotCreated = "OAUTH2_ACCESS_TOKEN_RESPONSE_FAILED",
-/// An access token was refused at userinfo or introspection.
-TokenRefused = "OAUTH2_TOKEN_REFUSED",
-/// The tokens of a grant were revoked.
-TokensRevoked = "OAUTH2_TOKENS_REVOKED",
+    /// An access token was refused at userinfo or introspection.
+    TokenRefused = "OAUTH2_TOKEN_REFUSED",
+    /// The tokens of a grant were revoked.
+    TokensRevoked = "OAUTH2_TOKENS_REVOKED",
     /// Somebody allowed an application to learn something about them.
     ConsentGiven = "CONSENT_GIVEN",
     /// Somebody did not allow it.

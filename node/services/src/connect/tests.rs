@@ -56,16 +56,17 @@ fn a_new_application_learns_what_it_asks_for_and_what_it_was_given() {
         ("memberOf", "staff"),
         ("telephoneNumber", "1"),
     ];
-    let person = Principal {
+    let mut person = Principal {
         id: "casuser".to_owned(),
         attributes: attributes
             .map(|(name, value)| (name.to_owned(), vec![value.to_owned()]))
             .to_vec(),
     };
     let service = made("Wiki", &["https://wiki.example.org/cb"], false);
+    crate::authentication::AuthenticationMut::of(&mut person).set_account_id("");
     let scopes = ["openid", "email", "phone"].map(str::to_owned);
     let told = service.tell(&person, &scopes, &Names::default()).unwrap();
-    let expected = json!({ "email": "c@x.edu", "groups": ["staff"] });
+    let expected = json!({ "email": "c@x.edu", "email_verified": false, "groups": ["staff"] });
     assert_eq!(
         (told.subject.as_str(), json!(told.claims)),
         ("casuser", expected)

@@ -130,7 +130,7 @@ fn a_public_key_is_read_with_its_definition() {
     assert!(error.contains("key.pem: cannot read the file"), "{error}");
     std::fs::write(&key, "-----BEGIN NOTHING-----").unwrap();
     let error = wrong();
-    assert!(error.contains("no `PUBLIC KEY` in PEM"), "{error}");
+    assert!(error.contains("truncated or damaged"), "{error}");
 }
 
 /// The folders with examples in the repository.

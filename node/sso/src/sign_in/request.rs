@@ -152,7 +152,7 @@ pub async fn identify(State(sso): State<Arc<Sso>>, mut request: Request, next: N
             || answers_unready(&sso, method, endpoint)
             || (is_form(&sso, method, endpoint) && sso.serves_soon().await);
         let mut response = if serves {
-            let keep = sso.under_way(method, endpoint);
+            let keep = sso.under_way(method, endpoint, request.uri().query());
             request.extensions_mut().insert(client);
             match keep {
                 Some(place) => ToTheEnd::new(place, next.run(request)).await,
@@ -299,9 +299,12 @@ impl FromRequest<Arc<Sso>> for HttpRequest {
 
 impl Sso {
     /// A permit to go on after the client has disconnected; `None` for a request that changes nothing.
-    fn under_way(&self, method: &Method, endpoint: &str) -> Option<Permit> {
+    fn under_way(&self, method: &Method, endpoint: &str, query: Option<&str>) -> Option<Permit> {
         let path = endpoint.strip_prefix(self.prefix())?;
-        let changes = *method != Method::GET || (path != LOGIN && path != ASSETS);
+        // An IdP may return to the login page, and its answer can be used only once.
+        let is_from_idp =
+            || query.is_some_and(|query| query.contains(castor_upstream::NAME_PARAMETER));
+        let changes = *method != Method::GET || is_from_idp() || (path != LOGIN && path != ASSETS);
         changes.then(|| self.under_way.place())?
     }
 }

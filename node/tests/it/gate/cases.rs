@@ -316,3 +316,29 @@ async fn a_device_cannot_store_long_scopes() {
         .await;
     assert_eq!(member(&answer, "error").as_deref(), Some("invalid_scope"));
 }
+
+#[tokio::test]
+async fn the_access_token_of_a_refresh_has_the_attributes_of_today() {
+    let world = World::start().await;
+    let mut user = world
+        .log_in("user", Login::Password, &Entry::operator())
+        .await;
+    let held = world.hold(&mut user, Output::Refresh, Service::Open).await;
+    world.slapd.set_mail(&user.name, "new@example.edu");
+    let fields = [
+        ("grant_type", "refresh_token"),
+        ("refresh_token", held.credential.as_deref().unwrap()),
+    ];
+    let tokens = world
+        .post_as(Service::Open.name(), "/cas/oidc/token", &fields)
+        .await;
+    let bearer = format!("Bearer {}", member(&tokens, "access_token").unwrap());
+    let userinfo = Browser::new()
+        .with("authorization", &bearer)
+        .get(&world.node().router, "/cas/oidc/profile")
+        .await;
+    assert_eq!(
+        member(&userinfo, "email").as_deref(),
+        Some("new@example.edu")
+    );
+}

@@ -71,7 +71,14 @@ async fn an_access_token_is_a_jwt_that_castor_also_accepts_and_revokes() {
         stage.userinfo(0, text(&tokens, "id_token")).await.status,
         401
     );
-    ask(&stage, "/cas/oidc/revoke", ("token", token)).await;
+    stage
+        .post(
+            0,
+            &mut Browser::new(),
+            "/cas/oidc/revoke",
+            &[CLIENT[0], CLIENT[1], ("token", token)],
+        )
+        .await;
     assert_eq!(stage.userinfo(0, token).await.status, 401);
 
     let own = ask(&stage, TOKEN, ("grant_type", "client_credentials")).await;

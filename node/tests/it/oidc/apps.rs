@@ -115,12 +115,17 @@ async fn select_account_offers_the_session_and_another_account() {
     );
 
     let page = stage.ask(&mut browser, &request(NOTES, &choose)).await;
-    let action = between(&page.body, "action=\"", "\"")
+    let action = between(&page.body, "<form method=\"post\" action=\"", "\"")
         .unwrap()
         .replace("&amp;", "&");
     let fields = [("execution", &*page.execution()), ("_eventId", "proceed")];
     let answer = stage
-        .post(0, &mut browser, &format!("/cas/{action}"), &fields)
+        .post(
+            0,
+            &mut browser,
+            &format!("/cas/{}", action.trim_start_matches("/cas/")),
+            &fields,
+        )
         .await;
     assert!(carried(&answer, NOTES).contains_key("code"));
 }

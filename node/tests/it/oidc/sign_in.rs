@@ -72,7 +72,7 @@ async fn userinfo_has_the_shape_that_the_definition_says() {
         assert_eq!(told["sub"], "casuser");
         assert_eq!(told["email"], "casuser@example.edu");
         let nested = match app.client_id {
-            "notes" => json!({ "email": "casuser@example.edu" }),
+            "notes" => json!({ "email": "casuser@example.edu", "email_verified": true }),
             _ => Value::Null,
         };
         assert_eq!(told["attributes"], nested);
@@ -241,7 +241,7 @@ async fn programs_in_a_browser_may_ask_for_tokens_but_not_for_codes() {
         assert_eq!(answer.header("access-control-allow-origin"), "*");
         assert_eq!(answer.header("access-control-allow-credentials"), "");
         let allowed = answer.header("access-control-allow-headers");
-        assert!(allowed.contains("Authorization"), "{allowed}");
+        assert!(allowed.contains("authorization"), "{allowed}");
     }
     // Errors can be read, too.
     let answer = program.post(stage.router(0), TOKEN, &[]).await;

@@ -98,7 +98,7 @@ async fn a_person_is_told_once_and_again_when_a_name_is_added() {
     }
     assert_eq!(page.body.matches("<button").count(), 1);
     let policy = page.header("content-security-policy");
-    assert!(policy.contains("img-src 'self' data:;"), "{policy}");
+    assert!(policy.ends_with("img-src 'self' data:"), "{policy}");
     let mut german = Browser::new().with("accept-language", "de-AT");
     let told = stage.visit(&mut german, &request()).await.body;
     for part in [

@@ -112,6 +112,12 @@ impl Slapd {
         self.run("ldapadd", &[], &entry);
     }
 
+    pub(crate) fn set_mail(&self, uid: &str, mail: &str) {
+        let change =
+            format!("dn: uid={uid},{SUFFIX}\nchangetype: modify\nreplace: mail\nmail: {mail}\n");
+        self.run("ldapmodify", &[], &change);
+    }
+
     /// Gives somebody another name.
     pub(crate) fn rename(&self, old: &str, new: &str) {
         let (dn, name) = (format!("uid={old},{SUFFIX}"), format!("uid={new}"));

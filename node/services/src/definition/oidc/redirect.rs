@@ -44,7 +44,10 @@ pub(super) fn review(fields: &mut Fields<'_, '_>, uris: &RedirectUris, pattern: 
             }
             let schemes = all.iter().filter_map(|uri| Some(uri.split_once(':')?.0));
             for scheme in schemes.filter(|scheme| is_app_scheme(scheme) && !scheme.contains('.')) {
-                fields.warn_at(KEY, &format!("any app can register the scheme {scheme}: prefer a reversed domain such as org.example.app, and use PKCE"));
+                let says = format!(
+                    "any app can register the scheme {scheme}: prefer a reversed domain such as org.example.app, and use PKCE"
+                );
+                fields.warn_at(KEY, &says);
             }
             return;
         }

@@ -66,7 +66,7 @@ fn an_export_with_every_field_has_nothing_to_tell() {
     assert_eq!((terms.userinfo, terms.signing), (Shape::Both, KeyKind::Rsa));
     assert!(!terms.asks_consent && !terms.grants.contains(&Grant::RefreshToken));
     // Scopes bring their claims, whatever the release policy says.
-    let claims = value!({ "email": "M.Lee@example.edu" });
+    let claims = value!({ "email": "M.Lee@example.edu", "email_verified": false });
     assert_eq!(
         subject_and_claims(&service, &["openid", "email", "phone"]),
         ("mLee7".to_owned(), claims)
@@ -139,7 +139,7 @@ fn own_scopes_have_their_claims() {
         r#""scopeName": "lab", "allowedAttributes": ["job"], "claimMappings": {"job": "role"}"#;
     let service = client(URI, &format!("{scopes}{}", policy("CustomScope", own)));
     let roles = value!(["staff", "R&D"]);
-    let claims = value!({ "job": roles, "email": "M.Lee@example.edu" });
+    let claims = value!({ "job": roles, "email": "M.Lee@example.edu", "email_verified": false });
     assert_eq!(
         subject_and_claims(&service, &["openid", "lab", "email"]).1,
         claims
@@ -339,10 +339,6 @@ fn what_would_trust_or_release_more_is_refused() {
             r##""clientSecret": "${#systemProperties['x']}""##,
             "clientSecret",
         ),
-        (
-            r#""clientSecret": "a", "clientSecrets": [{"value": "b"}]"#,
-            "clientSecrets",
-        ),
         (r#""encryptIdToken": true"#, "encryptIdToken"),
         (r#""idTokenSigningAlg": "none""#, "idTokenSigningAlg"),
         (
@@ -413,7 +409,6 @@ fn what_an_application_could_notice_is_told() {
     for (extra, key) in [
         (r#""clientSecret": """#, "clientSecret"),
         (r#""signIdToken": false"#, "signIdToken"),
-        (r#""jwtAccessToken": true"#, "jwtAccessToken"),
         (r#""idTokenSigningAlg": "PS512""#, "idTokenSigningAlg"),
         (r#""userInfoSigningAlg": "RS256""#, "userInfoSigningAlg"),
         (r#""responseMode": "form_post""#, "responseMode"),

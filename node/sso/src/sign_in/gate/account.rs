@@ -10,7 +10,9 @@ use crate::sign_in::Sso;
 use crate::sign_in::request::RequestContext;
 use castor_authn::{AccountState, Admitted, Identity};
 use castor_cluster::tickets::Session;
-use castor_services::authentication::{Authentication, AuthenticationMut, Unknown, UnknownCause};
+use castor_services::authentication::{
+    Authentication, AuthenticationMut, Unknown, UnknownCause, is_mark,
+};
 use castor_services::{attributes, rules};
 
 /// How long a check waits for a source if it can do without.
@@ -122,6 +124,15 @@ async fn load_account(sso: &Sso, session: &Session) -> Result<Option<Admitted>, 
         .await
         .map(Some)
         .ok_or(Denial::SourceDown)
+}
+
+/// Whether two records of a user agree, apart from what the login has added.
+pub(super) fn has_same_attributes(one: &Principal, other: &Principal) -> bool {
+    let is_in = |user: &Principal, all: &Principal| {
+        let mut own = user.attributes.iter().filter(|(name, _)| !is_mark(name));
+        own.all(|(name, values)| attributes::get(&all.attributes, name) == Some(values))
+    };
+    is_in(one, other) && is_in(other, one)
 }
 
 fn has_silent_source(account: &Admitted) -> bool {

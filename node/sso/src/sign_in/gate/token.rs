@@ -9,7 +9,7 @@ use castor_proto::ids::WallMs;
 use castor_proto::ticket::{Payload, TicketId, TicketKey};
 use serde::{Deserialize, Serialize};
 
-use super::account::reload_attributes;
+use super::account::{has_same_attributes, reload_attributes};
 use super::authorize::{Authorized, Purpose, authorize};
 use super::create::create_offline_session;
 use super::session::{Origin, find_origin};
@@ -129,6 +129,9 @@ impl ActiveClient {
 pub struct TokenOrigin {
     service: i64,
     issued_at: WallMs,
+    /// A refresh has found other attributes than the session has, so userinfo and introspection must ask the source too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_session_outdated: bool,
 }
 
 /// What a genuine token says about itself.
@@ -237,6 +240,7 @@ impl<'a> TokenUse<'a> {
         let origin = token.origin.unwrap_or(TokenOrigin {
             service: self.client.service.id,
             issued_at: login.created,
+            is_session_outdated: false,
         });
         self.client.check_generation(self.context, origin)?;
         let revoked_at = sso
@@ -264,11 +268,14 @@ impl<'a> TokenUse<'a> {
             Origin {
                 mut login, current, ..
             },
-            origin,
+            mut origin,
         ) = self.find(token).await?;
         let is_offline = login.offline.is_some();
-        let is_incomplete = (is_offline || checks_account)
+        let of_login = (checks_account && !is_offline).then(|| login.tgt.principal.clone());
+        let is_incomplete = (is_offline || checks_account || origin.is_session_outdated)
             && reload_attributes(self.context.sso, &mut login).await?;
+        origin.is_session_outdated |=
+            of_login.is_some_and(|old| !has_same_attributes(&old, &login.tgt.principal));
         let expires_at = login.hard_expiry;
         let authorized = authorize(
             self.context,
@@ -318,6 +325,7 @@ impl<'a> TokenUse<'a> {
         let origin = Some(TokenOrigin {
             service: ticket.registered_service,
             issued_at: granted.created,
+            is_session_outdated: false,
         });
         let (mut result, _) = self
             .authorize(
@@ -334,11 +342,11 @@ impl<'a> TokenUse<'a> {
             return Ok(result);
         }
         let life = client.refresh_token_life(self.context);
+        // A login while Duo is down must not last for weeks.
         if scopes.iter().any(|scope| scope == OFFLINE_ACCESS)
             && client.terms.permits(OFFLINE_ACCESS)
             && tickets.may_go_offline()
-// A login while Duo is down must not last for weeks.
-&& !Authentication::of(&granted.session.tgt.principal).has_duo_waiver(client.service.id)
+            && !Authentication::of(&granted.session.tgt.principal).has_duo_waiver(client.service.id)
         {
             let offline =
                 create_offline_session(self.context, code, &granted.session, client.id(), life)
@@ -537,6 +545,7 @@ pub fn authorize_client(
     let origin = TokenOrigin {
         service: client.service.id,
         issued_at: context.sso.tickets.now(),
+        is_session_outdated: false,
     };
     let requested = if requested.is_empty() {
         &client.terms.scopes
@@ -563,6 +572,7 @@ pub fn authorize_client_token(
     let origin = token.origin.unwrap_or(TokenOrigin {
         service: client.service.id,
         issued_at,
+        is_session_outdated: false,
     });
     let result = match tickets.has_ended(token.grant.key)
         || token.expires_at.is_none_or(|end| end <= tickets.now())

@@ -70,6 +70,11 @@ impl RequestContext<'_> {
     ) -> Option<Question> {
         let tgt = &session.tgt;
         let registered = &target.registered;
+        // Also if this account is refused: another one may not be.
+        if matches!(consent, Consent::NotAsked) && target.onward.with_other_account(self).is_some()
+        {
+            return Some(Question::Proceed);
+        }
         if registered.access(&tgt.principal, &tgt.handler, &self.access_request())
             != Access::Granted
         {
@@ -82,16 +87,12 @@ impl RequestContext<'_> {
                 self.allow(&tgt.principal, &disclosed).await;
                 None
             }
-            (Some(_), Consent::NotAsked) if target.onward.with_other_account(self).is_some() => {
-                Some(Question::Proceed)
-            }
             (Some(disclosed), _) => Some(Question::Allow(disclosed)),
             (None, Consent::Given(_)) => None,
             (None, Consent::Unclear(_)) => Some(Question::Proceed),
             (None, Consent::NotAsked) => {
                 let wished = self.offers_warn() && cookies::warns(self.headers);
-                (wished || target.onward.with_other_account(self).is_some())
-                    .then_some(Question::Proceed)
+                wished.then_some(Question::Proceed)
             }
         }
     }

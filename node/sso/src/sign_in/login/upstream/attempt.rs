@@ -25,7 +25,7 @@ use castor_web::{cookies, form};
 /// How long somebody can stay at the provider.
 const LIFE: Duration = Duration::from_secs(20 * 60);
 /// How long the second request of a double click waits for the session of the first, and how old that may be.
-const CLICK_WAIT: Duration = Duration::from_secs(2);
+const CLICK_WAIT: Duration = Duration::from_secs(4);
 const CLICK_AGE_MAX_MS: u64 = 5_000;
 /// Ends the state of an attempt that Castor has begun by itself. It is not in the ticket, which may be what gets lost.
 const AGAIN: &str = "_again";
@@ -280,7 +280,7 @@ impl RequestContext<'_> {
                     return id;
                 }
                 // The session may come from any node, and the store announces no arrivals.
-                tokio::time::sleep(CLICK_WAIT / 50).await;
+                tokio::time::sleep(CLICK_WAIT / 100).await;
             }
         };
         let id = tokio::time::timeout(CLICK_WAIT, appears).await.ok()?;
