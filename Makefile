@@ -143,7 +143,7 @@ faults: ## real processes in network namespaces, as root: FAULTS="isolate split 
 	@$(TARGET)/release/castor-loadtest faults $(FAULTS) --castor $(TARGET)/release/castor --history $(TARGET)/faults
 
 .PHONY: faults-dose
-faults-dose: ## six of them and three starts of all nodes at once, 2 minutes, as root
+faults-dose: ## six of them and three starts of all nodes at once, 4 minutes, as root
 	@CARGO="$(CARGO)" .ci/faults-dose
 
 .PHONY: ansible
