@@ -8,11 +8,11 @@
 use std::sync::Arc;
 
 use crate::codec::{self, SchemaRead, SchemaWrite};
-use crate::ids::{ClaimId, WallMs};
+use crate::ids::{ClaimId, TicketTime};
 use crate::limits;
 use crate::ticket::{TicketKey, TicketKind};
 
-/// The hash of a registered service and a path, which names one visited application within a session.
+/// The hash of a registered service and a path, which names one visited service within a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct ServiceKey(pub u64);
 
@@ -30,11 +30,11 @@ impl ServiceKey {
     }
 }
 
-/// The latest ticket that an application received within a session.
+/// The latest ticket that a service received within a session.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct ServiceUse {
     /// When the ticket was issued, by the issuer's clock.
-    pub stamp: WallMs,
+    pub stamp: TicketTime,
     /// The id of the service ticket as it was delivered: the `SessionIndex` of single logout.
     pub ticket: String,
     /// The service URL.
@@ -42,8 +42,8 @@ pub struct ServiceUse {
 }
 
 impl ServiceUse {
-    /// Its place among the applications of a session. A call by another application in the person's name has one of its own:
-    /// it must not hide that the person has signed in there, too.
+    /// Its place among the services of a session. A call by another service in the user's name has one of its own:
+    /// it must not hide that the user has logged in there, too.
     pub fn key(&self, registered_service: i64) -> ServiceKey {
         let ServiceKey(key) = ServiceKey::new(registered_service, &self.url);
         let is_proxied = self.ticket.starts_with(TicketKind::Pt.prefix());
@@ -60,7 +60,7 @@ impl std::fmt::Debug for ServiceUse {
 /// Why a ticket was destroyed. If two nodes give different reasons, the first in this order wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub enum DestroyReason {
-    /// The person signed out.
+    /// The user logged out.
     Logout,
     /// An operator ended the session.
     Operator,
@@ -76,27 +76,42 @@ pub struct Entry {
     /// Its kind, because a tombstone may arrive before the body.
     pub kind: TicketKind,
     /// When the ticket ends for good, which is also the end of its tombstone.
-    pub hard_expiry: WallMs,
+    pub hard_expiry: TicketTime,
     /// The encoded [`crate::ticket::TicketBody`], when known.
     pub body: Option<Arc<[u8]>>,
     /// Last use; 0 when unknown.
-    pub last_used: WallMs,
-    /// Visited applications, sorted by key, at most [`limits::SERVICES_MAX`].
+    pub last_used: TicketTime,
+    /// Visited services, sorted by key, at most [`limits::SERVICES_MAX`].
     pub services: Vec<(ServiceKey, ServiceUse)>,
-    /// Applications that have been told of the logout, sorted by key, each with the stamp of the use it was
-    /// told about (rule 15b). At most [`limits::SERVICES_MAX`].
-    pub told: Vec<(ServiceKey, WallMs)>,
+    /// A map whose values only grow, sorted by key, with at most [`limits::SERVICES_MAX`] items. A session has
+    /// [`Entry::pending_logouts`] in it, and an OAuth grant its [`Entry::refresh_state`]. Use these accessors.
+    pub told: Vec<(ServiceKey, TicketTime)>,
     /// Never changes once it is set.
     pub destroyed: Option<DestroyReason>,
     /// The claim that consumed a service or proxy ticket (rule 9). Never changes once it is set.
     pub decided: Option<ClaimId>,
 }
 
+/// The newest refresh token of an OAuth grant (rule 37). Both values are 0 before the first rotation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RefreshState {
+    /// Its number.
+    pub number: u64,
+    /// When it became the newest.
+    pub since: TicketTime,
+}
+
+impl RefreshState {
+    /// The keys in [`Entry::told`].
+    const NUMBER: ServiceKey = ServiceKey(0);
+    const SINCE: ServiceKey = ServiceKey(1);
+}
+
 /// A [`ServiceUse`] that borrows its texts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, SchemaWrite)]
 pub struct UseRef<'a> {
     /// As [`ServiceUse::stamp`].
-    pub stamp: WallMs,
+    pub stamp: TicketTime,
     /// As [`ServiceUse::ticket`].
     pub ticket: &'a str,
     /// As [`ServiceUse::url`].
@@ -112,15 +127,15 @@ pub struct EntryRef<'a> {
     /// As [`Entry::kind`].
     pub kind: TicketKind,
     /// As [`Entry::hard_expiry`].
-    pub hard_expiry: WallMs,
+    pub hard_expiry: TicketTime,
     /// As [`Entry::body`].
     pub body: Option<&'a [u8]>,
     /// As [`Entry::last_used`].
-    pub last_used: WallMs,
+    pub last_used: TicketTime,
     /// As [`Entry::services`].
     pub services: Vec<(ServiceKey, UseRef<'a>)>,
     /// As [`Entry::told`].
-    pub told: Vec<(ServiceKey, WallMs)>,
+    pub told: Vec<(ServiceKey, TicketTime)>,
     /// As [`Entry::destroyed`].
     pub destroyed: Option<DestroyReason>,
     /// As [`Entry::decided`].
@@ -172,7 +187,7 @@ fn join_slot<V: Ord + Clone>(map: &mut Vec<(ServiceKey, V)>, key: ServiceKey, va
             _ => Slot::Known,
         },
         Err(at) if map.len() < limits::SERVICES_MAX => {
-            // Each of very many tickets has few applications, and doubling the capacity would reserve room
+            // Each of very many tickets has few services, and doubling the capacity would reserve room
             // for four.
             map.reserve_exact(1);
             map.insert(at, (key, value.clone()));
@@ -222,7 +237,7 @@ pub struct Joined {
     pub newly_destroyed: bool,
     /// Two different claims were reported as decided. This must never happen and needs an alarm.
     pub decided_conflict: bool,
-    /// How many visited applications were dropped because the map was full.
+    /// How many visited services were dropped because the map was full.
     pub services_dropped: usize,
 }
 
@@ -245,7 +260,7 @@ impl std::fmt::Debug for Entry {
 
 impl Entry {
     /// An entry that names the ticket and knows nothing else about it.
-    pub fn bottom(key: TicketKey, kind: TicketKind, hard_expiry: WallMs) -> Self {
+    pub fn bottom(key: TicketKey, kind: TicketKind, hard_expiry: TicketTime) -> Self {
         Self {
             key,
             kind,
@@ -257,6 +272,42 @@ impl Entry {
             destroyed: None,
             decided: None,
         }
+    }
+
+    /// The visits of a session for which no logout request has been sent (rule 15b).
+    pub fn pending_logouts(&self) -> impl Iterator<Item = &(ServiceKey, ServiceUse)> {
+        let is_sent = |key, stamp| self.told_at(key).is_some_and(|sent| sent >= stamp);
+        self.services
+            .iter()
+            .filter(move |(key, visit)| !is_sent(*key, visit.stamp))
+    }
+
+    /// Records logout requests, each with the stamp of the visit that it was for.
+    pub fn set_logouts_sent(&mut self, mut sent: Vec<(ServiceKey, TicketTime)>) {
+        sent.sort_unstable();
+        sent.dedup_by_key(|(key, _)| *key);
+        self.told = sent;
+    }
+
+    /// The newest refresh token of an OAuth grant.
+    pub fn refresh_state(&self) -> RefreshState {
+        RefreshState {
+            number: self.told_at(RefreshState::NUMBER).unwrap_or(0),
+            since: self.told_at(RefreshState::SINCE).unwrap_or(0),
+        }
+    }
+
+    /// Records a rotation of the refresh token.
+    pub fn set_refresh_state(&mut self, state: RefreshState) {
+        self.told = vec![
+            (RefreshState::NUMBER, state.number),
+            (RefreshState::SINCE, state.since),
+        ];
+    }
+
+    fn told_at(&self, key: ServiceKey) -> Option<u64> {
+        let at = self.told.binary_search_by_key(&key, |(key, _)| *key).ok()?;
+        self.told.get(at).map(|(_, value)| *value)
     }
 
     /// Adds what `other` knows about the same ticket. Commutative, associative and idempotent.
@@ -272,7 +323,7 @@ impl Entry {
         done
     }
 
-    /// Like [`Entry::join`], without the lists of applications.
+    /// Like [`Entry::join`], without the lists of services.
     pub fn join_fields(&mut self, other: &Self) -> Joined {
         let mut done = Joined::default();
         if self.key != other.key {
@@ -346,7 +397,7 @@ impl Entry {
 
     /// Whether a decoded entry keeps the limits that can be checked without other data.
     pub fn check(&self) -> bool {
-        let within = |moment: WallMs| moment <= limits::WALL_MAX;
+        let within = |moment: TicketTime| moment <= limits::WALL_MAX;
         within(self.hard_expiry)
             && within(self.last_used)
             && self.services.iter().all(|(_, s)| within(s.stamp))

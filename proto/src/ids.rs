@@ -10,6 +10,10 @@ use crate::codec::{SchemaRead, SchemaWrite};
 /// Milliseconds since the Unix epoch.
 pub type WallMs = u64;
 
+/// A moment of the cluster's own time, by which tickets expire (rule 10). It is in milliseconds and begins as a
+/// [`WallMs`], but does not follow steps of a host's clock.
+pub type TicketTime = u64;
+
 /// A node's name: 1 to 32 characters `a-z`, `0-9` and `-`. It stays the same after a restart.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
 pub struct NodeName(String);

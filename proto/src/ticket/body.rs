@@ -3,7 +3,7 @@
 use crate::codec::{self, SchemaRead, SchemaWrite};
 use crate::error::DecodeError;
 use crate::fields::Fields;
-use crate::ids::{Incarnation, Member, WallMs};
+use crate::ids::{Incarnation, Member, TicketTime};
 use crate::limits;
 use crate::ticket::{Payload, TicketId, TicketKey, TicketKind};
 
@@ -13,15 +13,15 @@ pub struct TicketBody {
     /// The full id. It is a credential, so never log it whole.
     pub id: TicketId,
     /// When it was issued, by the issuer's clock.
-    pub created: WallMs,
+    pub created: TicketTime,
     /// After this time (plus tolerance) nobody accepts it. It is never later than that of the root.
-    pub hard_expiry: WallMs,
+    pub hard_expiry: TicketTime,
     /// Longest time between two uses, in milliseconds; 0 if only `hard_expiry` counts.
     pub idle_ms: u64,
     /// The root session first, then every other ancestor down to the parent. Empty for a session.
     pub ancestors: Vec<TicketKey>,
     /// The members that decide who consumes the ticket: an odd number, the issuer first. Empty if the ticket
-    /// can be used more than once. That of a one-time code has names only, and any number of them.
+    /// can be used more than once. That of a TOTP code has names only, and any number of them.
     pub view: Vec<Member>,
     /// Id of the cluster key from which claim ids and derived ids of this ticket are made (rule 4).
     pub key_id: u32,
@@ -38,7 +38,7 @@ impl TicketBody {
         self.payload.kind()
     }
 
-    /// Whether this stands for a one-time code, which nobody issued (rule 23).
+    /// Whether this stands for a TOTP code, which nobody issued (rule 23).
     pub fn is_of_code(&self) -> bool {
         let named_only = |member: &Member| member.incarnation == Incarnation::ANY;
         !self.view.is_empty() && self.view.iter().all(named_only)

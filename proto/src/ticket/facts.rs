@@ -1,12 +1,12 @@
 //! What replication must know about a body to store it, read without copying any text.
 //!
-//! A node that fills itself reads a million bodies, nearly all of them of sessions. [`BodyFacts::of`] accepts
+//! A node that bootstraps reads a million bodies, nearly all of them of sessions. [`BodyFacts::of`] accepts
 //! exactly what [`TicketBody::decode`] accepts; a test compares the two.
 
 use crate::codec::{self, SchemaRead};
 use crate::error::DecodeError;
 use crate::fields::Fields;
-use crate::ids::{Member, WallMs};
+use crate::ids::{Member, TicketTime};
 use crate::limits;
 use crate::ticket::{TicketBody, TicketId, TicketKey, TicketKind};
 
@@ -18,7 +18,7 @@ pub struct BodyFacts {
     /// Its kind.
     pub kind: TicketKind,
     /// After this time (plus tolerance) nobody accepts it.
-    pub hard_expiry: WallMs,
+    pub hard_expiry: TicketTime,
     /// Longest time between two uses, milliseconds; 0 for no limit.
     pub idle_ms: u64,
 }
@@ -29,7 +29,7 @@ pub struct SessionOwner<'a> {
     /// Id of the principal.
     pub principal: &'a str,
     /// When the session started.
-    pub created: WallMs,
+    pub created: TicketTime,
     /// The values of the attribute [`SessionOwner::ALIASES`].
     pub aliases: Vec<&'a str>,
 }
@@ -54,7 +54,7 @@ impl<'a> SessionOwner<'a> {
 
 impl BodyFacts {
     /// The hard expiry in a body that was checked before; does not check it again.
-    pub fn end_of(judged: &[u8]) -> Option<WallMs> {
+    pub fn end_of(judged: &[u8]) -> Option<TicketTime> {
         let first = codec::decode_first::<First<'_>>(judged);
         first.ok().map(|(first, _)| first.hard_expiry)
     }
@@ -86,16 +86,16 @@ impl BodyFacts {
 #[derive(SchemaRead)]
 struct First<'a> {
     _id: &'a str,
-    _created: WallMs,
-    hard_expiry: WallMs,
+    _created: TicketTime,
+    hard_expiry: TicketTime,
 }
 
 /// A [`TicketBody`] with the payload of a session. Other kinds do not decode as one.
 #[derive(SchemaRead)]
 struct Session<'a> {
     id: &'a str,
-    created: WallMs,
-    hard_expiry: WallMs,
+    created: TicketTime,
+    hard_expiry: TicketTime,
     idle_ms: u64,
     ancestors: Vec<TicketKey>,
     view: Vec<Member>,
@@ -112,7 +112,7 @@ enum Payload<'a> {
 struct Tgt<'a> {
     principal: &'a str,
     attributes: Vec<(&'a str, Vec<&'a str>)>,
-    authenticated_at: WallMs,
+    authenticated_at: TicketTime,
     handler: &'a str,
     remember_me: bool,
     client_address: &'a str,

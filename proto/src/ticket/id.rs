@@ -30,7 +30,7 @@ pub enum TicketKind {
     Pt,
     /// Proxy-granting ticket.
     Pgt,
-    /// The name by which an application finds its proxy-granting ticket.
+    /// The name by which a service finds its proxy-granting ticket.
     PgtIou,
     /// Transient session ticket, for the state of a short flow.
     Tst,
@@ -96,7 +96,7 @@ impl TicketKey {
         u64::from_le_bytes([a, b, c, d, e, f, g, h])
     }
 
-    /// The shard, 0 to 255, that this ticket belongs to in stores, digests and filling. It uses other bits
+    /// The shard, 0 to 255, that this ticket belongs to in stores, digests and bootstrap. It uses other bits
     /// than [`TicketKey::hash64`], so that the table of each shard is balanced.
     pub fn shard(&self) -> u8 {
         self.0[8]

@@ -3,13 +3,13 @@
 use std::fmt;
 
 use crate::codec::{SchemaRead, SchemaWrite};
-use crate::ids::WallMs;
+use crate::ids::TicketTime;
 use crate::ticket::TicketKind;
 
-/// The person who signed in, with all attributes that applications may get.
+/// The user who logged in, with all attributes that services may get.
 #[derive(Clone, Debug, PartialEq, Eq, Default, SchemaRead, SchemaWrite)]
 pub struct Principal {
-    /// The name applications see.
+    /// The name services see.
     pub id: String,
     /// Names and values of the attributes, in the order in which they are released.
     pub attributes: Vec<(String, Vec<String>)>,
@@ -18,30 +18,30 @@ pub struct Principal {
 /// A ticket-granting ticket: one single sign-on session.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Tgt {
-    /// Who signed in.
+    /// Who logged in.
     pub principal: Principal,
     /// When the credentials were accepted.
-    pub authenticated_at: WallMs,
+    pub authenticated_at: TicketTime,
     /// Name of the authentication handler that accepted them.
     pub handler: String,
-    /// Whether the person asked for a long session ("remember me").
+    /// Whether the user asked for a long session ("remember me").
     pub remember_me: bool,
-    /// Address of the browser at sign-in, as text, for audit events and lists of sessions.
+    /// Address of the browser at login, as text, for audit events and lists of sessions.
     pub client_address: String,
 }
 
-/// A service ticket, for one application.
+/// A service ticket, for one service.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct St {
     /// The service URL exactly as it was received.
     pub service: String,
     /// `id` of the registered service that matched at issue.
     pub registered_service: i64,
-    /// Whether it was issued directly after the person gave credentials, and not from an existing session.
+    /// Whether it was issued directly after the user gave credentials, and not from an existing session.
     pub from_new_login: bool,
 }
 
-/// A proxy ticket: lets a proxy use a back-end application for a person.
+/// A proxy ticket: lets a proxy use a back-end application for a user.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Pt {
     /// The target service URL exactly as it was received.
@@ -54,10 +54,10 @@ pub struct Pt {
     pub proxies: Vec<String>,
 }
 
-/// A proxy-granting ticket: lets one application act for a person.
+/// A proxy-granting ticket: lets one service act for a user.
 #[derive(Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Pgt {
-    /// Who signed in.
+    /// Who logged in.
     pub principal: Principal,
     /// The `pgtUrl` that received this ticket.
     pub callback: String,
@@ -111,7 +111,7 @@ impl Payload {
         }
     }
 
-    /// The application that a service or proxy ticket is for: registered service and URL.
+    /// The service that a service or proxy ticket is for: registered service and URL.
     pub fn application(&self) -> Option<(i64, &str)> {
         match self {
             Self::St(st) => Some((st.registered_service, &st.service)),

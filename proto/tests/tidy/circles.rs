@@ -24,9 +24,15 @@ pub(crate) fn check(repository: &Repository) -> Vec<String> {
     ROOTS.into_iter().flat_map(of_one).collect()
 }
 
+/// The folders of the engine are algorithms that use each other, so there the order is between their files.
+const BY_FILE: &str = "replication/engine/src/";
+
 /// The module of a file: its folder, or its own name.
 fn module_of<'a>(root: &str, path: &'a str) -> &'a str {
-    let inside = path.trim_start_matches(root);
+    let mut inside = path.trim_start_matches(root);
+    if root == BY_FILE {
+        inside = inside.split_once('/').map_or(inside, |(_, file)| file);
+    }
     let first = inside.split('/').next().unwrap_or(inside);
     first.trim_end_matches(".rs")
 }
@@ -49,8 +55,8 @@ fn imports((root, path): (&str, &str), files: &[&File]) -> Imports {
             places.flat_map(|(at, _)| heads(code[at + prefix.len()..].trim_start()))
         });
         let targets = named.filter_map(|path| {
-            let target = path.split("::").next()?.to_owned();
-            (target != module && modules.contains(&*target)).then_some(target)
+            let target = path.split("::").find(|part| modules.contains(part))?;
+            (target != module).then(|| target.to_owned())
         });
         all.entry(module.to_owned()).or_default().extend(targets);
     }

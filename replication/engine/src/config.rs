@@ -21,10 +21,10 @@ pub struct Config {
     pub zone: Option<ZoneName>,
     /// K of rule 2: the wanted number of members in a view, 1, 3 or 5. Default 3.
     pub view_size: usize,
-    /// The nodes that decide who uses a one-time code, at most 5 and in any order (rule 23). The same on all nodes.
+    /// The nodes that decide who uses a TOTP code, at most 5 and in any order (rule 23). The same on all nodes.
     /// Default none, so that no code can be used.
     pub voters: Vec<NodeName>,
-    /// Length of a step of one-time codes, milliseconds. Default 30 s.
+    /// Length of a step of TOTP codes, milliseconds. Default 30 s.
     pub step_ms: u64,
     /// How long a refresh token that was replaced still gets its successor (rule 37). Default 60 s.
     pub repeated_ms: u64,
@@ -52,7 +52,7 @@ pub struct Config {
     pub tolerance_ms: u64,
     /// How long an idle session is kept after its idle limit (rule 17). Default 10 min.
     pub idle_grace_ms: u64,
-    /// Whether applications are told of sessions that expire (rule 15b). Default no.
+    /// Whether services are told of sessions that expire (rule 15b). Default no.
     pub tell_expired: bool,
     /// Longest life of a session in this cluster. A tombstone for a session that no node here knows is kept
     /// this long. Default 90 days.
@@ -63,7 +63,7 @@ pub struct Config {
     pub expect: usize,
     /// Whether this process has served before, or an operator has said that the other nodes are gone. Default false.
     pub may_start_alone: bool,
-    /// Whether a node that finds nobody to fill itself from waits for [`Command::Restore`](super::Command::Restore) before
+    /// Whether a node that finds nobody to bootstrap from waits for [`Command::Restore`](crate::Command::Restore) before
     /// it starts. Default no.
     pub hold: bool,
     /// Time limit of a drain (rule 21). Default 15 s.
@@ -96,10 +96,10 @@ pub struct Config {
     /// are refused. Default [`BYTES_MAX`].
     pub bytes_max: u64,
     /// Most service and proxy tickets. Default 1,000,000.
-    pub singles_max: usize,
-    /// How long failed sign-ins are counted (rule 25). Default 1 h.
+    pub single_use_max: usize,
+    /// How long failed logins are counted (rule 25). Default 1 h.
     pub failures_keep_ms: u64,
-    /// Most counters of failed sign-ins. Beyond it the oldest are dropped. Default 100,000, about 11 MiB.
+    /// Most counters of failed logins. Beyond it the oldest are dropped. Default 100,000, about 11 MiB.
     pub failures_max: usize,
     /// Most operations under way at once. Default 65,536.
     pub ops_max: usize,
@@ -169,10 +169,24 @@ impl Config {
             batch_bytes: 256 * 1024,
             entries_max: 5_000_000,
             bytes_max: BYTES_MAX,
-            singles_max: 1_000_000,
+            single_use_max: 1_000_000,
             failures_keep_ms: 3_600_000,
             failures_max: 100_000,
             ops_max: 65_536,
         }
+    }
+
+    pub(crate) fn voters_digest(&self) -> u64 {
+        let mut hasher = blake3::Hasher::new();
+        for name in &self.voters {
+            hasher.update(name.as_str().as_bytes()).update(b"/");
+        }
+        let mut digest = [0; 8];
+        hasher.finalize_xof().fill(&mut digest);
+        u64::from_le_bytes(digest)
+    }
+
+    pub(crate) fn is_voter(&self, node: &NodeName) -> bool {
+        self.voters.contains(node)
     }
 }

@@ -3,18 +3,18 @@
 use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
 use castor_proto::failures::FailureKey;
 use castor_proto::fields::Fields;
-use castor_proto::ids::{ClaimId, Member, NodeName, WallMs, ZoneName};
+use castor_proto::ids::{ClaimId, Member, NodeName, TicketTime, WallMs, ZoneName};
 use castor_proto::message::PeerMessage;
 use castor_proto::ticket::{Payload, TicketId, TicketKey, TicketKind};
 use castor_proto::version::WireVersion;
 
-use super::codes::Deciders;
-use super::config::{Micros, Tuning};
-use super::dates::HostClock;
-use super::reachability::{Notice, Seeds};
-use super::singles::Once;
-use super::upgrade::Upgrade;
-use super::vote_recovery::VoteReport;
+use crate::clock::dates::HostClock;
+use crate::config::{Micros, Tuning};
+use crate::consensus::codes::Deciders;
+use crate::consensus::single_use::Once;
+use crate::consensus::vote_recovery::VoteReport;
+use crate::membership::reachability::{Notice, Seeds};
+use crate::membership::upgrade::Upgrade;
 
 /// The time of one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub struct NewSingleUse {
     pub ancestors: Vec<TicketKey>,
     /// Life, in milliseconds. The ticket ends no later than its root.
     pub life_ms: u64,
-    /// The part that depends on the kind of ticket. The session records the application that it names.
+    /// The part that depends on the kind of ticket. The session records the service that it names.
     pub payload: Payload,
 }
 
@@ -93,7 +93,7 @@ pub enum Command {
         /// The id of the request's claim.
         claim: ClaimId,
     },
-    /// Use a one-time code or another value that nobody has issued (rule 23). The answer is that to a claim.
+    /// Use a TOTP code or another value that nobody has issued (rule 23). The answer is that to a claim.
     UseOnce {
         /// Which one.
         once: Once,
@@ -110,7 +110,7 @@ pub enum Command {
     StartAlone,
     /// Tell the body of a service or proxy ticket, if this node still has it. Asks nobody, and consumes nothing.
     Recall(TicketKey),
-    /// Tell which refresh token an application gets for the one that it shows (rule 37). If it was replaced long ago, its grant
+    /// Tell which refresh token a service gets for the one that it shows (rule 37). If it was replaced long ago, its grant
     /// ends, and the answer is that to `Destroy`.
     Refresh {
         /// The grant: the proxy-granting ticket that stands for it.
@@ -125,7 +125,7 @@ pub enum Command {
         /// Its kind.
         kind: TicketKind,
         /// Its hard expiry, for a tombstone that arrives before the body.
-        hard_expiry: WallMs,
+        hard_expiry: TicketTime,
         /// Why.
         reason: DestroyReason,
     },
@@ -136,23 +136,23 @@ pub enum Command {
         /// Whether to wait for all answers (for the last use), or only for the first body.
         everyone: bool,
     },
-    /// These applications have been told of a session's end (rule 15b).
-    Told {
+    /// These services have been told of a session's end (rule 15b).
+    LogoutsSent {
         /// The session.
         key: TicketKey,
-        /// Each application, with the stamp of the use that it was told about.
-        services: Vec<(ServiceKey, WallMs)>,
+        /// Each service, with the stamp of the use that it was told about.
+        services: Vec<(ServiceKey, TicketTime)>,
     },
-    /// These applications belong to this session, too. It replaces the session in which they were visited.
+    /// These services belong to this session, too. It replaces the session in which they were visited.
     Adopt {
         /// The session.
         key: TicketKey,
-        /// The applications.
+        /// The services.
         services: Vec<(ServiceKey, ServiceUse)>,
     },
     /// Record a use of this reusable ticket, so that it does not become idle (rule 17).
     Touch(TicketKey),
-    /// A sign-in failed, and counts against these keys (rule 25).
+    /// A login failed, and counts against these keys (rule 25).
     Failed(Vec<FailureKey>),
     /// Forgive the failures of these keys.
     Forgive(Vec<FailureKey>),

@@ -5,95 +5,89 @@
 //! wait until [`Engine::next_wake`] or the next input. Time, random numbers and messages are arguments, so
 //! the same seed and inputs give the same outputs. Request handlers read [`Store`] directly and never wait
 //! for the engine.
+//!
+//! | folder | implements |
+//! |---|---|
+//! | [`store`] | the replicated state, a CRDT |
+//! | [`stream`] | delta replication |
+//! | [`consensus`] | Paxos, for single use |
+//! | [`anti_entropy`] | repair with a hash tree |
+//! | [`bootstrap`] | state transfer to an empty node |
+//! | [`membership`] | failure detection, fencing and draining |
+//! | [`clock`] | clock synchronisation |
+//! | [`tickets`] | the operations that requests use |
+//!
+//! A handler of a message, a command or a timer is called `on_…`. The crate is internal to Castor and has no stable API.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod acked;
-mod acks;
-mod answer;
-mod apply;
-mod claim;
+mod anti_entropy;
+mod bootstrap;
 mod clock;
-mod codes;
-mod compare;
-mod compare_v2;
 mod config;
-mod create;
-mod dates;
-mod descent;
-mod digests;
-mod donate;
-mod drain;
-mod duties;
-mod expiry;
-mod facts;
-mod failures;
-mod fill;
-mod find;
+mod consensus;
 mod input;
-mod issue;
-mod keymap;
-mod links;
-mod lists;
-mod logout;
-mod losses;
+mod membership;
 mod ops;
 mod output;
-mod packed_id;
-mod peers;
-mod people;
-mod quiet;
 #[cfg(all(test, feature = "shuttle"))]
 mod races;
 mod random;
-mod reachability;
-mod recent;
-mod record;
-mod refresh;
-mod restore;
-mod rounds;
-mod sign_in;
-mod singles;
-mod standing;
-mod start_alone;
 mod stats;
 mod status;
 mod store;
 mod stream;
-mod sync;
+mod tickets;
 mod timers;
-mod upgrade;
-mod urls;
-mod view;
-mod violations;
-mod vote_recovery;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use castor_proto::ids::{Member, NodeName, WallMs};
+use castor_proto::ids::{Member, NodeName, TicketTime};
 use castor_proto::message::{Lane, PeerMessage, Phase};
 use castor_proto::rounds::{Digested, Position};
 
-pub use codes::Deciders;
+pub use bootstrap::start_alone::StartBlocked;
+pub use clock::dates::{Dating, HostClock};
 pub use config::{BYTES_MAX, Config, MS, Micros, Tuning};
-pub use dates::{Dating, HostClock};
-pub use failures::{Failures, Tally, WALK_EVERY};
+pub use consensus::codes::Deciders;
+pub use consensus::single_use::{Code, Once, Value};
+pub use consensus::vote_recovery::VoteReport;
 pub use input::{Command, GossipMember, Input, NewReusable, NewSingleUse, Now, TicketKeys};
+pub use membership::reachability::{Connectivity, Notice, Quorum, Reachability, Seeds};
+pub use membership::standing::{Stand, Standing};
+pub use membership::upgrade::Upgrade;
+pub use membership::violations::Violation;
 pub use output::{
     BootstrapStatus, ClaimOutcome, Created, Denied, Destroyed, Event, Issued, Output, PeerStatus,
     Refreshed, Removal, Reply, Status,
 };
-pub use reachability::{Connectivity, Notice, Quorum, Reachability, Seeds};
-pub use singles::{Code, Once, Value};
-pub use standing::{Stand, Standing};
-pub use start_alone::StartBlocked;
 pub use stats::Stats;
-pub use store::{Gauges, Liveness, Store, Ticket};
-pub use upgrade::Upgrade;
-pub use violations::Violation;
-pub use vote_recovery::VoteReport;
+pub use store::failures::{Failures, Tally, WALK_EVERY};
+pub use store::map::{Gauges, Liveness, Store, Ticket};
 
+use anti_entropy::compare::CompareOp;
+use anti_entropy::losses::Losses;
+use anti_entropy::rounds::Rounds;
+use bootstrap::donor::Donor;
+use bootstrap::fetch::Bootstrap;
+use bootstrap::fetch::PartOp;
+use clock::dates::Dates;
+use clock::ticket_time::Clock;
+use consensus::proposer::ClaimOp;
+use consensus::single_use::SingleUseTickets;
+use consensus::vote_recovery::VoteMemory;
+use membership::drain::Drain;
+use membership::peers::Peers;
+use store::failures::FailureGossip;
+use store::indexed::IndexedStore;
+use stream::awaiting_acks::AckOp;
+use stream::log::Stream;
+use stream::piggyback::Piggyback;
+use tickets::find::FindOp;
+use tickets::issue::IssueOp;
+use tickets::login::Logins;
+use tickets::logout_delivery::LogoutOwners;
 use timers::Timer;
 
 /// If there was no input for this long, the whole process was stopped: a running driver gives one at least
@@ -104,11 +98,12 @@ pub const PAUSE: Micros = 1_500 * MS;
 pub struct Engine {
     config: Config,
     now: Now,
-    clock: clock::Clock,
-    dates: dates::Dates,
+    clock: Clock,
+    dates: Dates,
     /// When this process took the ticket time.
-    began: WallMs,
+    began: TicketTime,
     store: Arc<Store>,
+    indexed: IndexedStore,
     stats: Arc<Stats>,
     random: random::Random,
     keys: TicketKeys,
@@ -116,7 +111,7 @@ pub struct Engine {
     phase: Phase,
     /// Whether this incarnation must exit (rule 1).
     fenced: bool,
-    peers: peers::Peers,
+    peers: Peers,
     seeds: Seeds,
     /// When a slow DNS look-up of the seeds ended; 0 if there was none.
     resolved_at: Micros,
@@ -124,32 +119,29 @@ pub struct Engine {
     notices: BTreeMap<NodeName, Notice>,
     notice: Option<Notice>,
     reachability: Reachability,
-    votes: vote_recovery::VoteMemory,
-    stream: stream::Stream,
-    singles: singles::Singles,
-    digests: digests::Digests,
-    recent: recent::Recent,
-    entry_expiry: expiry::ExpiryIndex,
-    single_expiry: expiry::ExpiryIndex,
+    votes: VoteMemory,
+    stream: Stream,
+    single_use: SingleUseTickets,
     numbers: ops::Numbers,
-    issues: ops::Ops<issue::IssueOp>,
-    claims: ops::Ops<Box<claim::ClaimOp>>,
-    acks: ops::Ops<acked::AckOp>,
-    finds: ops::Ops<find::FindOp>,
-    compares: ops::Ops<compare::CompareOp>,
-    parts: ops::Ops<fill::PartOp>,
-    sign_ins: sign_in::SignIns,
+    issues: ops::Ops<IssueOp>,
+    claims: ops::Ops<Box<ClaimOp>>,
+    acks: ops::Ops<AckOp>,
+    finds: ops::Ops<FindOp>,
+    compares: ops::Ops<CompareOp>,
+    parts: ops::Ops<PartOp>,
+    logins: Logins,
     timers: timers::Timers,
     /// When the latest [`Timer::Pace`] is due.
     paced_until: Micros,
     /// What peers are told with the next message, or after a while.
-    facts: facts::Facts,
-    fill: fill::Fill,
-    drain: drain::Drain,
-    duties: duties::Duties,
-    losses: losses::Losses,
-    rounds: rounds::Rounds,
-    walks: failures::Walks,
+    piggyback: Piggyback,
+    bootstrap: Bootstrap,
+    donor: Donor,
+    drain: Drain,
+    logout_owners: LogoutOwners,
+    losses: Losses,
+    rounds: Rounds,
+    failure_gossip: FailureGossip,
     /// Since when nothing has happened that explains a difference.
     quiet_since: Micros,
     /// The stamp of the latest heartbeat.
@@ -168,7 +160,7 @@ impl std::fmt::Debug for Engine {
 /// The store may live longer than the engine, so the service and proxy tickets must not stay in its counts.
 impl Drop for Engine {
     fn drop(&mut self) {
-        for (kind, bytes) in self.singles.bodies() {
+        for (kind, bytes) in self.single_use.bodies() {
             self.store.gauges().add(kind, -1, -bytes);
         }
     }
@@ -191,18 +183,20 @@ impl Engine {
         let mut random = random::Random::new(seed);
         config.voters.sort();
         config.voters.dedup();
-        let clock = clock::Clock::new(now, config.tolerance_ms, store.clock_base());
+        let clock = Clock::new(now, config.tolerance_ms, store.clock_base());
         store.set_clock_base(clock.base());
-        let host = now.wall as i64 - clock.own(now) as i64;
+        let host = now.wall as i64 - clock.ticket_time(now) as i64;
         let tolerance_ms = config.tolerance_ms;
-        let digests = digests::Digests::new(clock.own(now));
         let numbers = ops::Numbers::new(random.u64() >> 1);
         let mut engine = Self {
-            stream: stream::Stream::new(config.ring_max),
-            fill: fill::Fill::new(now.mono, config.hold),
+            stream: Stream::new(config.ring_max),
+            bootstrap: Bootstrap::new(now.mono, config.hold),
+            donor: Donor::default(),
+            indexed: IndexedStore::new(Arc::clone(&store), &config, clock.ticket_time(now)),
+            votes: VoteMemory::new(config.step_ms),
             config,
             now,
-            dates: dates::Dates::new(tolerance_ms, host),
+            dates: Dates::new(tolerance_ms, host),
             began: 0,
             clock,
             store,
@@ -212,18 +206,13 @@ impl Engine {
             sequence: 0,
             phase: Phase::Empty,
             fenced: false,
-            peers: peers::Peers::default(),
+            peers: Peers::default(),
             seeds: Seeds::uncalled(silent_seeds),
             resolved_at: 0,
             notices: BTreeMap::new(),
             notice: None,
             reachability: Reachability::default(),
-            votes: vote_recovery::VoteMemory::default(),
-            singles: singles::Singles::default(),
-            digests,
-            recent: recent::Recent::default(),
-            entry_expiry: expiry::ExpiryIndex::default(),
-            single_expiry: expiry::ExpiryIndex::default(),
+            single_use: SingleUseTickets::new(tolerance_ms),
             numbers,
             issues: ops::Ops::default(),
             claims: ops::Ops::default(),
@@ -231,15 +220,15 @@ impl Engine {
             finds: ops::Ops::default(),
             compares: ops::Ops::default(),
             parts: ops::Ops::default(),
-            sign_ins: sign_in::SignIns::default(),
+            logins: Logins::default(),
             timers: timers::Timers::starting(now.mono),
             paced_until: 0,
-            facts: facts::Facts::default(),
-            drain: drain::Drain::default(),
-            duties: duties::Duties::default(),
-            losses: losses::Losses::default(),
-            rounds: rounds::Rounds::default(),
-            walks: failures::Walks::default(),
+            piggyback: Piggyback::default(),
+            drain: Drain::default(),
+            logout_owners: LogoutOwners::default(),
+            losses: Losses::default(),
+            rounds: Rounds::default(),
+            failure_gossip: FailureGossip::default(),
             quiet_since: now.mono,
             pinged_at: 0,
             next_detour: 0,
@@ -251,7 +240,7 @@ impl Engine {
 
     /// An earlier incarnation in this process may have left tickets, and the state of the upgrade.
     fn take_over_store(&mut self) {
-        self.index_held();
+        self.indexed.rebuild();
         let upgrade = self.store.upgrade();
         if upgrade != Upgrade::None {
             self.event(Event::Upgrade(upgrade));
@@ -265,17 +254,17 @@ impl Engine {
         if silence >= PAUSE {
             stats::count(&self.stats.pauses);
             self.event(Event::Paused { silence });
-            self.fill_after_pause();
+            self.bootstrap_after_pause();
         }
         match input {
-            Input::Command(number, command) => self.command(number, command),
-            Input::Message(from, message) => self.message(&from, message),
-            Input::LinkUp(member) => self.link_up(&member),
+            Input::Command(number, command) => self.on_command(number, command),
+            Input::Message(from, message) => self.on_message(&from, message),
+            Input::LinkUp(member) => self.on_link_up(&member),
             Input::Violation(member, reason) => self.fence(&member, Violation::Envelope(reason)),
-            Input::Speaks(member, wire) => self.link_speaks(&member, wire),
-            Input::LinkDown(member) => self.link_down(&member),
-            Input::Gossip(members) => self.gossip(&members),
-            Input::Removed(member) => self.removed_elsewhere(member),
+            Input::Speaks(member, wire) => self.on_wire_version(&member, wire),
+            Input::LinkDown(member) => self.on_link_down(&member),
+            Input::Gossip(members) => self.on_gossip(&members),
+            Input::Removed(member) => self.on_removed(member),
             Input::Seeds(seeds) => self.on_seeds(seeds),
             Input::Notices(notices) => self.on_notices(notices),
             Input::Keys(keys) => self.keys = keys,
@@ -283,7 +272,7 @@ impl Engine {
             Input::Tick => {}
         }
         while let Some(timer) = self.timers.due(now.mono) {
-            self.fire(timer);
+            self.on_timer(timer);
         }
     }
 
@@ -336,12 +325,12 @@ impl Engine {
         self.phase
     }
 
-    /// Whether this node takes requests: it is filled, not draining, and knows the ticket time.
+    /// Whether this node takes requests: it is bootstrapped, not draining, and knows the ticket time.
     pub fn is_ready(&self) -> bool {
         self.phase == Phase::Ready && !self.fenced && self.clock.is_sound()
     }
 
-    fn command(&mut self, number: u64, command: Command) {
+    fn on_command(&mut self, number: u64, command: Command) {
         let crowded = self.operations() >= self.config.ops_max;
         if command.takes_operation() && crowded {
             stats::count(&self.stats.busy);
@@ -351,7 +340,7 @@ impl Engine {
             Command::Create(new) => {
                 self.create(number, *new);
             }
-            Command::SignIn(new) => self.sign_in(number, *new),
+            Command::SignIn(new) => self.log_in(number, *new),
             Command::Issue(new) => self.issue(number, *new),
             Command::Claim {
                 key,
@@ -386,11 +375,13 @@ impl Engine {
                 self.destroy(number, key, kind, hard_expiry, reason);
             }
             Command::Find { key, everyone } => self.find(number, key, everyone),
-            Command::Told { key, services } => self.mark_told(number, key, services),
+            Command::LogoutsSent { key, services } => {
+                self.record_logouts_sent(number, key, services)
+            }
             Command::Adopt { key, services } => self.adopt(number, key, services),
             Command::Touch(key) => self.touch(number, key),
             Command::Failed(keys) => {
-                self.failed(&keys);
+                self.record_failure(&keys);
                 self.reply(number, Reply::Done);
             }
             Command::Forgive(keys) => {
@@ -412,7 +403,7 @@ impl Engine {
         }
     }
 
-    fn message(&mut self, from: &Member, message: PeerMessage) {
+    fn on_message(&mut self, from: &Member, message: PeerMessage) {
         if *from == self.config.me || self.fenced {
             return;
         }
@@ -434,106 +425,108 @@ impl Engine {
 
     fn dispatch(&mut self, from: &Member, message: PeerMessage) {
         match message {
-            PeerMessage::Ping { sent, phase } => self.pinged(from, sent, phase),
-            PeerMessage::Pong { sent, wall, phase } => self.ponged(from, sent, wall, phase),
-            PeerMessage::Subscribe { nonce, have } => self.subscribed(from, nonce, have),
+            PeerMessage::Ping { sent, phase } => self.on_ping(from, sent, phase),
+            PeerMessage::Pong { sent, wall, phase } => self.on_pong(from, sent, wall, phase),
+            PeerMessage::Subscribe { nonce, have } => self.on_subscribe(from, nonce, have),
             PeerMessage::StreamStart { nonce, next, head } => {
-                self.stream_started(from, nonce, next, head);
+                self.on_stream_start(from, nonce, next, head);
             }
             PeerMessage::Deltas {
                 first,
                 head,
                 entries,
-            } => self.deltas(from, first, head, &entries),
-            PeerMessage::DeltasAck { applied, services } => self.acked(from, applied, services),
-            PeerMessage::Store { rpc, body } => self.asked_to_store(from, rpc, &body),
-            PeerMessage::Stored { rpc, refused } => self.stored(from, rpc, refused),
+            } => self.on_deltas(from, first, head, &entries),
+            PeerMessage::DeltasAck { applied, services } => {
+                self.on_deltas_ack(from, applied, services)
+            }
+            PeerMessage::Store { rpc, body } => self.on_store(from, rpc, &body),
+            PeerMessage::Stored { rpc, refused } => self.on_stored(from, rpc, refused),
             PeerMessage::Ask {
                 rpc,
                 key,
                 body,
                 ask,
-            } => self.asked(from, rpc, key, body, &ask),
-            PeerMessage::Answer { rpc, vote } => self.answered(from, rpc, vote),
+            } => self.on_ask(from, rpc, key, body, &ask),
+            PeerMessage::Answer { rpc, vote } => self.on_vote(from, rpc, vote),
             PeerMessage::Decided {
                 key,
                 kind,
                 hard_expiry,
                 claim,
             } => {
-                let own = self.own();
-                self.learn_decided(key, kind, hard_expiry, claim, own);
+                let ticket_time = self.ticket_time();
+                self.record_decision(key, kind, hard_expiry, claim, ticket_time);
             }
-            PeerMessage::Find { rpc, key } => self.asked_to_find(from, rpc, &key),
-            PeerMessage::Found { rpc, entry } => self.found(from, rpc, entry),
+            PeerMessage::Find { rpc, key } => self.on_find(from, rpc, &key),
+            PeerMessage::Found { rpc, entry } => self.on_found(from, rpc, entry),
             PeerMessage::ShardRequest {
                 rpc,
                 shard,
                 after,
                 vector,
             } => {
-                self.asked_for_shard(from, rpc, shard, after, &vector);
+                self.on_shard_request(from, rpc, shard, after, &vector);
             }
             PeerMessage::ShardPart { rpc, entries, more } => {
-                self.shard_part(from, rpc, entries, more);
+                self.on_shard_part(from, rpc, entries, more);
             }
-            PeerMessage::CompareRequest { rpc, mine } => self.asked_to_compare(from, rpc, mine),
+            PeerMessage::CompareRequest { rpc, mine } => self.on_compare_request(from, rpc, mine),
             // This node no longer sends the question.
             PeerMessage::CompareReply { .. } => {}
-            PeerMessage::EntriesRequest { rpc, keys } => self.asked_for_entries(from, rpc, &keys),
+            PeerMessage::EntriesRequest { rpc, keys } => self.on_entries_request(from, rpc, &keys),
             PeerMessage::Entries {
                 rpc,
                 entries,
                 covered,
-            } => self.entries(from, rpc, &entries, covered),
-            PeerMessage::EntriesTaken { rpc } => self.entries_taken(from, rpc),
-            PeerMessage::Fenced => self.accused(from, Violation::Accuses),
-            PeerMessage::RoundRequest { rpc, asked } => self.asked_for_round(from, rpc, &asked),
+            } => self.on_entries(from, rpc, &entries, covered),
+            PeerMessage::EntriesTaken { rpc } => self.on_entries_taken(from, rpc),
+            PeerMessage::Fenced => self.on_accusation(from, Violation::Accuses),
+            PeerMessage::RoundRequest { rpc, asked } => self.on_round_request(from, rpc, &asked),
             PeerMessage::RoundReply {
                 rpc,
                 position,
                 digests,
-            } => self.round_reply(from, rpc, position, digests),
-            PeerMessage::Failures { counters } => self.learn_failures(&counters),
+            } => self.on_round_reply(from, rpc, position, digests),
+            PeerMessage::Failures { counters } => self.on_failures(&counters),
         }
     }
 
     /// Inquiries, comparisons and digest rounds ask with the same message.
-    fn round_reply(&mut self, from: &Member, rpc: u64, position: Position, digests: Digested) {
-        if !self.inquired(from, rpc, &position)
-            && let Some(digests) = self.compared(from, rpc, digests)
+    fn on_round_reply(&mut self, from: &Member, rpc: u64, position: Position, digests: Digested) {
+        if !self.on_inquiry_reply(from, rpc, &position)
+            && let Some(digests) = self.on_compare_reply(from, rpc, digests)
         {
-            self.told_in_round(from, rpc, position, digests);
+            self.on_look_reply(from, rpc, position, digests);
         }
     }
 
-    fn fire(&mut self, timer: Timer) {
+    fn on_timer(&mut self, timer: Timer) {
         match timer {
-            Timer::Issue(number, attempt) => self.issue_timeout(number, attempt),
-            Timer::Claim(number, step) => self.claim_timeout(number, step),
-            Timer::Acks(number) => self.ack_timeout(number),
-            Timer::Find(number) => self.find_timeout(number),
-            Timer::Compare(number) => self.compare_timeout(number),
-            Timer::CompareOn(number) => self.compare_on(number),
+            Timer::Issue(number, attempt) => self.on_issue_timeout(number, attempt),
+            Timer::Claim(number, step) => self.on_claim_timeout(number, step),
+            Timer::Acks(number) => self.on_ack_timeout(number),
+            Timer::Find(number) => self.on_find_timeout(number),
+            Timer::Compare(number) => self.on_compare_timeout(number),
+            Timer::CompareOn(number) => self.resume_comparison(number),
             Timer::Inquire => self.inquire(),
             Timer::InquireAgain => self.inquire_again(),
-            Timer::Inquiry(number) => self.inquiry_timeout(number),
-            Timer::Part(number) => self.part_timeout(number),
+            Timer::Inquiry(number) => self.on_inquiry_timeout(number),
+            Timer::Part(number) => self.on_part_timeout(number),
             Timer::Housekeeping => self.housekeeping(),
-            Timer::Round => self.round(),
-            Timer::RoundOn => self.round_on(),
+            Timer::Round => self.start_round(),
+            Timer::RoundOn => self.resume_round(),
             Timer::Expiry => self.expire(),
             Timer::Resend(node, seq) => self.resend(&node, seq),
             // What is due is sent when the outputs are read.
             Timer::Pace => {}
-            Timer::Bootstrap => self.fill_step(),
+            Timer::Bootstrap => self.on_bootstrap_timer(),
             Timer::Drain => self.drain_step(),
         }
     }
 
     fn housekeeping(&mut self) {
         self.ping_due();
-        self.tell_all();
+        self.outputs.extend(self.piggyback.drain());
         self.watch_clock();
         self.repair_around_a_cut();
         self.watch_losses();
@@ -557,12 +550,12 @@ impl Engine {
     }
 
     /// Ticket time (rule 10).
-    fn own(&self) -> WallMs {
-        self.clock.own(self.now)
+    fn ticket_time(&self) -> TicketTime {
+        self.clock.ticket_time(self.now)
     }
 
     fn reply(&mut self, number: u64, reply: Reply) {
-        if let Some(reply) = self.sign_ins.with(number, reply) {
+        if let Some(reply) = self.logins.with(number, reply) {
             self.outputs.push_back(Output::Reply(number, reply));
         }
     }
@@ -575,7 +568,7 @@ impl Engine {
         let takes_along = message.lane() == Lane::Fast;
         self.outputs.push_back(Output::Send(to.clone(), message));
         if takes_along {
-            let facts = self.facts.of(to);
+            let facts = self.piggyback.of(to);
             let facts = facts.map(|fact| Output::Send(to.clone(), fact));
             self.outputs.extend(facts);
         }

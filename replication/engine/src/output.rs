@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use castor_proto::delta::{Entry, ServiceKey, ServiceUse};
 use castor_proto::fields::FieldError;
-use castor_proto::ids::{Member, NodeName, WallMs, ZoneName};
+use castor_proto::ids::{Member, NodeName, TicketTime, ZoneName};
 use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::ticket::{TicketBody, TicketId, TicketKey};
 use castor_proto::version::WireVersion;
 
-use super::{Notice, Reachability, StartBlocked, Upgrade, Violation, VoteReport};
+use crate::{Notice, Reachability, StartBlocked, Upgrade, Violation, VoteReport};
 
-use super::config::Micros;
+use crate::config::Micros;
 
 /// A session or proxy-granting ticket was created.
 #[derive(Debug, Clone)]
@@ -73,7 +73,7 @@ pub enum ClaimOutcome {
 /// How a destruction ended.
 #[derive(Debug, Clone, Default)]
 pub struct Destroyed {
-    /// The visited applications: everything that any acknowledging node knew.
+    /// The visited services: everything that any acknowledging node knew.
     pub services: Vec<(ServiceKey, ServiceUse)>,
     /// How many peers know it.
     pub acked: usize,
@@ -118,11 +118,11 @@ pub struct PeerStatus {
     /// Highest sequence of this node's stream that it has acknowledged.
     pub acked: u64,
     /// When that acknowledgement came, ticket time; 0 if there was none.
-    pub acked_at: WallMs,
+    pub acked_at: TicketTime,
     /// Highest sequence of its stream that this node has applied.
     pub applied: u64,
     /// When that was applied, ticket time; 0 if there was none.
-    pub applied_at: WallMs,
+    pub applied_at: TicketTime,
     /// Highest sequence of its stream that this node knows of.
     pub head: u64,
     /// The clock of its host minus that of this one, milliseconds.
@@ -133,7 +133,7 @@ pub struct PeerStatus {
     pub rtt: Option<u64>,
 }
 
-/// Progress of filling an empty node.
+/// Progress of the bootstrap an empty node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct BootstrapStatus {
     /// Number of shards received, of 256.
@@ -145,7 +145,7 @@ pub struct BootstrapStatus {
     /// Estimated time until all shards are here, microseconds. `None` before the first shard and after the
     /// last.
     pub left: Option<u64>,
-    /// Whether filling has finished.
+    /// Whether the bootstrap has finished.
     pub done: bool,
     /// Why it will not finish by a timeout.
     pub blocked: Option<StartBlocked>,
@@ -169,10 +169,10 @@ pub struct Status {
     /// Highest sequence of its own stream.
     pub head: u64,
     /// When the latest change was made, ticket time; 0 if there was none.
-    pub head_at: WallMs,
+    pub head_at: TicketTime,
     /// Its peers.
     pub peers: Vec<PeerStatus>,
-    /// Progress of filling.
+    /// Progress of the bootstrap.
     pub bootstrap: BootstrapStatus,
     /// Single-use tickets held.
     pub singles: usize,
@@ -182,7 +182,7 @@ pub struct Status {
     pub fenced: bool,
     /// How far the upgrade of the cluster has come.
     pub upgrade: Upgrade,
-    /// How long this node does not vote on one-time codes yet; `None` if it is no voter.
+    /// How long this node does not vote on TOTP codes yet; `None` if it is no voter.
     pub votes_in_ms: Option<u64>,
     /// The voters whose reports it wants (rule 41).
     pub wanted_reports: Vec<NodeName>,
@@ -258,15 +258,15 @@ pub enum Event {
     },
     /// The node's own phase changed.
     Phase(Phase),
-    /// Progress of filling, once a second.
-    Filling(BootstrapStatus),
+    /// Progress of the bootstrap, once a second.
+    BootstrapProgress(BootstrapStatus),
     /// The node will not become ready by a timeout.
     StartBlocked(StartBlocked),
     /// Gossip this to the peers.
     Notice(Notice),
     /// What the node reaches has changed.
     Reachability(Reachability),
-    /// Filling has finished.
+    /// The bootstrap has finished.
     Bootstrapped(BootstrapStatus),
     /// How far the upgrade of the cluster has come, when this changes.
     Upgrade(Upgrade),
@@ -283,9 +283,9 @@ pub enum Event {
     },
     /// Two different claims of one ticket were reported as decided. This must never happen.
     DecidedConflict(TicketKey),
-    /// This node must tell these applications that their session has ended, because the node that took the
+    /// This node must tell these services that their session has ended, because the node that took the
     /// logout is gone (rule 15b).
-    LogoutDuty {
+    DeliverLogout {
         /// The session.
         entry: Box<Entry>,
     },

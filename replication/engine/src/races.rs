@@ -17,8 +17,8 @@ use shuttle::scheduler::{PctScheduler, RandomScheduler};
 use shuttle::sync::mpsc::{SyncSender, sync_channel};
 use shuttle::{Runner, thread};
 
-use super::expiry::ExpiryIndex;
-use super::{
+use crate::store::expiry::ExpiryIndex;
+use crate::{
     ClaimOutcome, Command, Config, Engine, Input, NewReusable, NewSingleUse, Now, Output, Reply,
     Stand, Standing, Stats, Store, TicketKeys,
 };

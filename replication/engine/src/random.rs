@@ -1,7 +1,7 @@
 //! The random numbers of the engine. The same seed gives the same run. BLAKE3 makes them in extendable-output
 //! mode.
 
-use super::config::Micros;
+use crate::config::Micros;
 
 /// A deterministic stream of random bytes.
 pub(super) struct Random {

@@ -54,11 +54,11 @@ counters! {
     peers_fenced,
     /// Entries refused because they had ended or were malformed.
     refused_entries,
-    /// Visited applications dropped from full sessions.
+    /// Visited services dropped from full sessions.
     services_dropped,
-    /// Entries received while filling.
+    /// Entries received while bootstrapping.
     bootstrap_entries,
-    /// Counters of failed sign-ins that were dropped to make room (rule 25).
+    /// Counters of failed logins that were dropped to make room (rule 25).
     failures_evicted,
     /// How often the ring had dropped changes that a peer still lacked.
     ring_overrun,

@@ -3,8 +3,8 @@
 use castor_proto::ids::NodeName;
 use castor_proto::message::Phase;
 
-use super::peers::{Gossip, Peer};
-use super::{Engine, HostClock, PeerStatus, Status};
+use crate::membership::peers::{Gossip, Peer};
+use crate::{Engine, HostClock, PeerStatus, Status};
 
 impl Engine {
     /// Names of all peers, alive or not.
@@ -37,12 +37,12 @@ impl Engine {
             there: peer.seems_there(),
             zone: peer.zone.clone(),
             phase: peer.phase,
-            // A node that fills itself gets old changes from others. Its lag counts only when it is ready.
+            // A node that bootstraps gets old changes from others. Its lag counts only when it is ready.
             lag: peer
                 .behind_since()
-                .filter(|_| !is_filling(peer.phase))
+                .filter(|_| !is_bootstrapping(peer.phase))
                 .map_or(0, |since| mono.saturating_sub(since)),
-            backlog: if is_filling(peer.phase) {
+            backlog: if is_bootstrapping(peer.phase) {
                 0
             } else {
                 head.saturating_sub(peer.out.acked)
@@ -66,8 +66,8 @@ impl Engine {
             head,
             head_at: self.stream.head_at(),
             peers: peers.collect(),
-            bootstrap: self.fill.status(mono),
-            singles: self.singles.len(),
+            bootstrap: self.bootstrap.status(mono),
+            singles: self.single_use.len(),
             operations: self.operations(),
             fenced: self.fenced,
             upgrade: self.store.upgrade(),
@@ -87,7 +87,7 @@ impl Engine {
     }
 }
 
-/// Whether a peer in this phase is still filling itself.
-pub(super) fn is_filling(phase: Option<Phase>) -> bool {
+/// Whether a peer in this phase is still bootstrapping.
+pub(super) fn is_bootstrapping(phase: Option<Phase>) -> bool {
     matches!(phase, Some(Phase::Empty | Phase::Bootstrapping))
 }

@@ -8,7 +8,7 @@ use std::collections::BinaryHeap;
 
 use castor_proto::ids::NodeName;
 
-use super::config::Micros;
+use crate::config::Micros;
 
 /// Why the engine wakes up.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +24,7 @@ pub(super) enum Timer {
     Find(u64),
     /// The time for an answer in a comparison is over.
     Compare(u64),
-    /// A comparison has waited for the changes on their way.
+    /// A comparison has waited for the changes in flight.
     CompareOn(u64),
     /// Peers were lost, and the others must be asked about them.
     Inquire,
@@ -38,7 +38,7 @@ pub(super) enum Timer {
     Housekeeping,
     /// Digest rounds.
     Round,
-    /// A digest round has waited for the changes on their way.
+    /// A digest round has waited for the changes in flight.
     RoundOn,
     /// Tickets may have expired.
     Expiry,
@@ -46,7 +46,7 @@ pub(super) enum Timer {
     Resend(NodeName, u64),
     /// Changes that no request waits for are due.
     Pace,
-    /// This node fills itself.
+    /// This node bootstraps.
     Bootstrap,
     /// This node drains.
     Drain,

@@ -80,7 +80,7 @@ pub struct Limits {
     /// Operations under way.
     pub ops_max: usize,
     /// Service and proxy tickets.
-    pub singles_max: usize,
+    pub single_use_max: usize,
     /// Sessions, and separately proxy-granting tickets.
     pub entries_max: usize,
     /// How long an idle session is kept after its limit, milliseconds.
@@ -95,7 +95,7 @@ impl Limits {
         let batch_max = of(&[1, 3, 3, 16, 2_048]);
         let batch_bytes = of(&[500, 1_500, 1_500, 8_000, 256 << 10]);
         let ops_max = of(&[4, 16, 65_536, 65_536, 65_536]);
-        let singles_max = of(&[30, 200, 1_000_000, 1_000_000, 1_000_000]);
+        let single_use_max = of(&[30, 200, 1_000_000, 1_000_000, 1_000_000]);
         let entries_max = of(&[40, 5_000_000, 5_000_000, 5_000_000]);
         let idle_grace_ms = of(&[1_000, 5_000, 600_000]) as u64;
         Self {
@@ -104,7 +104,7 @@ impl Limits {
             batch_max,
             batch_bytes,
             ops_max,
-            singles_max,
+            single_use_max,
             entries_max,
             idle_grace_ms,
         }
@@ -115,7 +115,7 @@ impl Limits {
         Self {
             view_size: 3,
             ops_max: 65_536,
-            singles_max: 1_000_000,
+            single_use_max: 1_000_000,
             entries_max: 5_000_000,
             ..self
         }
@@ -128,7 +128,7 @@ impl Limits {
         config.batch_max = self.batch_max;
         config.batch_bytes = self.batch_bytes;
         config.ops_max = self.ops_max;
-        config.singles_max = self.singles_max;
+        config.single_use_max = self.single_use_max;
         config.entries_max = self.entries_max;
         config.idle_grace_ms = self.idle_grace_ms;
     }

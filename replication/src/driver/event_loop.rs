@@ -450,7 +450,7 @@ impl<T: Transport> EventLoop<'_, T> {
             Event::Fenced => {
                 self.fatal("this incarnation was fenced: start the node again".into());
             }
-            Event::LogoutDuty { entry } => {
+            Event::DeliverLogout { entry } => {
                 if self.inbox.duties.try_send(*entry).is_err() {
                     self.inbox.metrics.duty_dropped();
                     tracing::warn!("applications of a session are not told: too many wait already");
@@ -465,7 +465,7 @@ impl<T: Transport> EventLoop<'_, T> {
             }
             Event::Removed { member, here: true } => self.transport.removed(&member),
             Event::Refused { peer, violation } => self.transport.refused(&peer, violation.reason()),
-            Event::Filling(_)
+            Event::BootstrapProgress(_)
             | Event::StartBlocked(_)
             | Event::Removed { here: false, .. }
             | Event::FencedPeer { .. }

@@ -1,7 +1,7 @@
 //! The interface that requests use for replication: cheap to clone, with one method per purpose.
 //!
 //! Reads go straight to the store. Everything else goes through a bounded queue to the event loop. A full
-//! queue is an error at once, except for a failed sign-in, which waits a limited time for a place: an
+//! queue is an error at once, except for a failed login, which waits a limited time for a place: an
 //! attacker who guesses passwords must gain nothing from keeping the node busy.
 
 use std::collections::BTreeMap;
@@ -31,13 +31,13 @@ use crate::engine::{
 /// Whether this node serves requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Readiness {
-    /// The node fills itself from its peers.
+    /// The node bootstraps from its peers.
     Bootstrapping,
     /// The node serves requests.
     Ready,
     /// The node finishes its open work.
     Draining,
-    /// The node is filled but does not serve: its clock is out of bounds, its gossip has stopped, it was
+    /// The node is bootstrapped but does not serve: its clock is out of bounds, its gossip has stopped, it was
     /// fenced, it drains after a pause and has not caught up yet, or its event loop is late, for example
     /// after the process was stopped.
     Unready,
@@ -93,7 +93,7 @@ pub struct Handle {
     pub(super) clock: Clock,
     pub(super) metrics: Arc<Metrics>,
     pub(super) events: watch::Receiver<Progress>,
-    pub(super) duties: async_duties::Receiver,
+    pub(super) duties: logout_deliveries::Receiver,
     pub(super) new_keys: mpsc::Sender<Arc<KeyRing>>,
     pub(super) tuning: watch::Sender<Option<Tuning>>,
 }
@@ -101,7 +101,7 @@ pub struct Handle {
 /// Milestones in the life of the node, for code that waits for one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The node has filled itself once.
+    /// The node has bootstrapped once.
     pub bootstrapped: bool,
     /// The drain has finished.
     pub drained: bool,
@@ -109,9 +109,9 @@ pub struct Progress {
     pub fatal: Option<String>,
 }
 
-/// Sessions whose applications this node has to tell: the node that took the logout died, or the
+/// Sessions whose services this node has to tell: the node that took the logout died, or the
 /// session expired.
-pub mod async_duties {
+pub mod logout_deliveries {
     use std::sync::Arc;
 
     use castor_proto::delta::Entry;
@@ -140,15 +140,15 @@ impl Handle {
 
     /// Ticket time (rule 10): no change of a host's clock moves the end of a ticket.
     pub fn now(&self) -> WallMs {
-        self.store.own_time(self.clock.mono())
+        self.store.ticket_time(self.clock.mono())
     }
 
-    /// The date and time that people and applications see for a moment of ticket time.
+    /// The date and time that users and services see for a moment of ticket time.
     pub fn date(&self, moment: WallMs) -> WallMs {
         self.store.date(moment)
     }
 
-    /// The present date and time, as people and applications see it.
+    /// The present date and time, as users and services see it.
     pub fn date_now(&self) -> WallMs {
         self.date(self.now())
     }
@@ -294,7 +294,7 @@ impl Handle {
         self.claimed(Request::Claim { id, claim }).await
     }
 
-    /// Tries to use a one-time code or another value that nobody has issued (rule 23).
+    /// Tries to use a TOTP code or another value that nobody has issued (rule 23).
     pub async fn use_once(&self, once: Once, deciders: Deciders, claim: ClaimId) -> ClaimOutcome {
         let command = Command::UseOnce {
             once,
@@ -431,7 +431,7 @@ impl Handle {
         }
     }
 
-    /// Records that these applications have been told of a session's end (rule 15b).
+    /// Records that these services have been told of a session's end (rule 15b).
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
@@ -440,12 +440,12 @@ impl Handle {
         key: TicketKey,
         services: Vec<(ServiceKey, WallMs)>,
     ) -> Result<(), RequestError> {
-        self.ask(Request::Command(Command::Told { key, services }))
+        self.ask(Request::Command(Command::LogoutsSent { key, services }))
             .await
             .map(|_| ())
     }
 
-    /// Adds these applications to this session; the peers learn of it a moment later.
+    /// Adds these services to this session; the peers learn of it a moment later.
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped.
@@ -469,7 +469,7 @@ impl Handle {
             .map(|_| ())
     }
 
-    /// Counts a failed sign-in against these keys, here at once and at the peers a moment later
+    /// Counts a failed login against these keys, here at once and at the peers a moment later
     /// (rule 25); [`Store::failures`] has the counters. Waits this long for a place in a full queue.
     ///
     /// # Errors
@@ -584,8 +584,8 @@ impl Handle {
         self.events.clone()
     }
 
-    /// The next session whose applications this node is to tell (rule 15b). Cancel safe.
-    pub async fn next_duty(&self) -> Option<Entry> {
+    /// The next session whose services this node is to tell (rule 15b). Cancel safe.
+    pub async fn next_logout_delivery(&self) -> Option<Entry> {
         self.duties.lock().await.recv().await
     }
 

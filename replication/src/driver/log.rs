@@ -61,7 +61,7 @@ pub(super) fn event(event: &Event) {
             "the process had stood still; it meets the other nodes again before it serves"
         ),
         Event::Phase(phase) => tracing::info!(?phase, "phase"),
-        Event::Filling(status) => tracing::info!(
+        Event::BootstrapProgress(status) => tracing::info!(
             shards = status.shards,
             of = 256,
             tickets = status.entries,
@@ -84,7 +84,7 @@ pub(super) fn event(event: &Event) {
         Event::DecidedConflict(key) => {
             tracing::error!(?key, "two different claims of one ticket were decided");
         }
-        Event::LogoutDuty { entry } => {
+        Event::DeliverLogout { entry } => {
             tracing::info!(key = ?entry.key, "tells the applications of a session")
         }
         Event::Partial { ticket, missing } => {

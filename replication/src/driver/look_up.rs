@@ -20,7 +20,7 @@ pub enum LookUp {
     /// It is unknown or idle on the nodes that answered, but a dead member or a silent seed may be behind a partition
     /// and have it in use (rule 38).
     Unplaced,
-    /// The ticket or an ancestor was signed out, ended by an operator, or replaced.
+    /// The ticket or an ancestor was logged out, ended by an operator, or replaced.
     Destroyed,
     /// The ticket or an ancestor has expired.
     Expired,

@@ -75,7 +75,7 @@ pub use advertise::fitting;
 pub use board::{Board, Notes, Question, of_part};
 pub use clock::{Clock, entropy, wall_ms};
 pub use config::NetworkConfig;
-pub use handle::{Handle, Progress, Readiness, RequestError, async_duties};
+pub use handle::{Handle, Progress, Readiness, RequestError, logout_deliveries};
 pub use link_metrics::LinkMetrics;
 pub use look_up::LookUp;
 pub use metrics::{Metrics, state_of};

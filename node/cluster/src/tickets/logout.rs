@@ -49,15 +49,9 @@ impl Untold {
     fn of(entry: Entry) -> Self {
         let body = entry.body.as_ref();
         let body = body.and_then(|bytes| TicketBody::decode(bytes).ok());
-        let told = |key: ServiceKey, used: &ServiceUse| {
-            let mut told = entry.told.iter();
-            told.any(|(other, stamp)| *other == key && *stamp >= used.stamp)
-        };
-        let services = entry.services.iter();
-        let untold = services.filter(|(key, used)| !told(*key, used)).cloned();
         Self {
             key: entry.key,
-            visited: untold.collect(),
+            visited: entry.pending_logouts().cloned().collect(),
             masked: body.as_ref().map(|b| b.id.masked()).unwrap_or_default(),
             principal: body.and_then(|body| match body.payload {
                 Payload::Tgt(tgt) => Some(tgt.principal),
@@ -71,7 +65,7 @@ impl Untold {
 impl Tickets {
     /// The next session whose applications this node has to tell; `None` when replication has ended.
     pub async fn next_untold(&self) -> Option<Untold> {
-        self.handle.next_duty().await.map(Untold::of)
+        self.handle.next_logout_delivery().await.map(Untold::of)
     }
 
     /// Records that applications have been told, so that no other node tells them again. The stamp says which visit of

@@ -133,7 +133,7 @@ async fn full_is_not_unready() {
     assert_eq!(answer.header("retry-after"), "2");
 
     let options = Options {
-        tune: Some(|engine| engine.singles_max = 0),
+        tune: Some(|engine| engine.single_use_max = 0),
         ..Options::default()
     };
     let tickets = Cluster::start(1, options).await;

@@ -38,7 +38,7 @@ impl BoundedMemory {
                 status.operations
             ));
         }
-        if status.singles > self.limits.singles_max {
+        if status.singles > self.limits.single_use_max {
             return Err(format!(
                 "node {i} holds {} single-use tickets",
                 status.singles
@@ -82,7 +82,7 @@ impl Invariant for BoundedMemory {
                     status.operations
                 ));
             }
-            let own = node.store.own_time(world.mono(i));
+            let own = node.store.ticket_time(world.mono(i));
             let (mut ended, mut live, mut entries) = (0, 0, 0);
             node.store.visit_all(&mut |entry| {
                 entries += 1;

@@ -32,7 +32,7 @@ pub(crate) fn has_healed(world: &World, ledger: &Ledger) -> bool {
 /// A node that tells applications a wrong time, and the difference.
 fn wrong_date(world: &World) -> Option<(usize, i64)> {
     let off = |(i, node): (usize, &Node)| {
-        let told = node.store.date(node.store.own_time(world.mono(i)));
+        let told = node.store.date(node.store.ticket_time(world.mono(i)));
         (i, told as i64 - world.true_time() as i64)
     };
     let wrong = |(_, off): &(usize, i64)| off.unsigned_abs() > DATE_OFF_MS;

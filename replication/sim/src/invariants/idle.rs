@@ -36,7 +36,7 @@ impl Invariant for Idle {
         ) else {
             return Ok(());
         };
-        let own = node.store.own_time(world.mono(asked.node));
+        let own = node.store.ticket_time(world.mono(asked.node));
         let idle = session.body.idle_ms;
         let refused = match node.store.find(&session.key) {
             // One of the other nodes has it. Now all are asked before it is refused.

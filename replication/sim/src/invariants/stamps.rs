@@ -47,7 +47,7 @@ impl Stamps {
                 return Err(format!("node {i} went back in the stream of {member:?}"));
             }
         }
-        let own = node.store.own_time(world.mono(i));
+        let own = node.store.ticket_time(world.mono(i));
         for session in ledger.sessions.iter().rev().take(SESSIONS) {
             let now = node.store.entry(&session.key);
             let before = last.entries.remove(&session.key);

@@ -187,7 +187,7 @@ impl Workload {
         let Some(session) = self.ledger.sessions.get(no) else {
             return;
         };
-        let own = process.store.own_time(world.mono(asked.node));
+        let own = process.store.ticket_time(world.mono(asked.node));
         let found = process.store.find(&session.key);
         match found.map(|ticket| ticket.liveness(own)) {
             Some(Liveness::Live) => self.issue(world, asked.node, no),

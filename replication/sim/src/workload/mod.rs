@@ -301,7 +301,7 @@ impl Workload {
         else {
             return;
         };
-        let own = process.store.own_time(world.mono(node));
+        let own = process.store.ticket_time(world.mono(node));
         let seen = process.store.find(&session.key).map(|t| t.liveness(own));
         let key = session.key;
         match seen {

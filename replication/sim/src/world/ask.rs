@@ -152,7 +152,7 @@ impl World {
     /// The present step of one-time codes at a node.
     pub fn code_step(&self, i: usize) -> u64 {
         let store = &self.node(i).store;
-        store.date(store.own_time(self.mono(i))) / self.step_ms
+        store.date(store.ticket_time(self.mono(i))) / self.step_ms
     }
 
     /// Tries to use a one-time code and waits for the outcome.

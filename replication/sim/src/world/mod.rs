@@ -325,7 +325,7 @@ impl World {
     pub fn ticket_time(&self) -> u64 {
         let times = self
             .running()
-            .map(|(i, node)| node.store.own_time(self.mono(i)));
+            .map(|(i, node)| node.store.ticket_time(self.mono(i)));
         times.max().unwrap_or_else(|| self.true_time())
     }
 

@@ -11,7 +11,7 @@ const HOUR_MS: i64 = 3_600_000;
 /// How much the time that a node tells differs from the true one, milliseconds.
 fn off(world: &World, i: usize) -> i64 {
     let node = world.node(i);
-    let told = node.store.date(node.store.own_time(world.mono(i)));
+    let told = node.store.date(node.store.ticket_time(world.mono(i)));
     told as i64 - world.true_time() as i64
 }
 
@@ -128,7 +128,7 @@ fn wrong_by(size: usize, skew_ms: i64) -> World {
 
 fn is_live(world: &World, i: usize, session: &TicketKey) -> bool {
     let node = world.node(i);
-    let now = node.store.own_time(world.mono(i));
+    let now = node.store.ticket_time(world.mono(i));
     let ticket = node.store.find(session);
     ticket.is_some_and(|ticket| ticket.liveness(now) == Liveness::Live)
 }
@@ -248,7 +248,7 @@ fn who_served_alone_with_another_time_goes_on_with_that_of_the_others() {
         world.run_for(SECOND);
         world.heal();
         let is_one = |w: &World| {
-            let times = w.running().map(|(i, node)| node.store.own_time(w.mono(i)));
+            let times = w.running().map(|(i, node)| node.store.ticket_time(w.mono(i)));
             let (low, high) = times.fold((u64::MAX, 0), |(l, h), t| (l.min(t), h.max(t)));
             all_ready(w) && high - low < 2_000
         };

@@ -24,7 +24,7 @@ fn fail(world: &mut World, node: usize, number: u16) {
 }
 
 fn tally(world: &World, node: usize, number: u16) -> Tally {
-    let own = world.node(node).store.own_time(world.mono(node));
+    let own = world.node(node).store.ticket_time(world.mono(node));
     let since = own.saturating_sub(900_000);
     world
         .node(node)

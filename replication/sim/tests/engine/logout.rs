@@ -252,13 +252,13 @@ fn a_session_used_elsewhere_is_not_idle() {
     world.run_for(50_000 * MS);
     world.issue(1, session);
     world.run_for(30_000 * MS);
-    let own = world.node(2).store.own_time(world.now);
+    let own = world.node(2).store.ticket_time(world.now);
     assert_eq!(
         world.node(2).store.find(&session).unwrap().liveness(own),
         Liveness::Live
     );
     world.run_for(60_000 * MS);
-    let own = world.node(2).store.own_time(world.now);
+    let own = world.node(2).store.ticket_time(world.now);
     assert_eq!(
         world.node(2).store.find(&session).unwrap().liveness(own),
         Liveness::Idle
@@ -285,7 +285,7 @@ fn a_session_used_elsewhere_is_not_idle() {
 /// How often nodes were told to continue a logout.
 fn duties(world: &World) -> usize {
     let events = world.nodes.iter().flatten().flat_map(|node| &node.events);
-    let duty = |event: &&Event| matches!(event, Event::LogoutDuty { .. });
+    let duty = |event: &&Event| matches!(event, Event::DeliverLogout { .. });
     events.filter(duty).count()
 }
 
@@ -541,7 +541,7 @@ fn what_was_told_is_not_told_again() {
         .collect();
     let number = world.command(
         0,
-        Command::Told {
+        Command::LogoutsSent {
             key: session,
             services: told,
         },
@@ -550,7 +550,7 @@ fn what_was_told_is_not_told_again() {
     world.run_for(100 * MS);
     world.crash(0);
     world.run_for(10_000 * MS);
-    let duty = |event: &Event| matches!(event, Event::LogoutDuty { .. });
+    let duty = |event: &Event| matches!(event, Event::DeliverLogout { .. });
     assert!(
         !world
             .nodes
@@ -588,7 +588,7 @@ fn the_applications_of_an_expired_session_are_told_by_one_node_and_only_when_con
         let events = world.nodes.iter().flatten().flat_map(|node| &node.events);
         let told: Vec<_> = events
             .filter_map(|event| match event {
-                Event::LogoutDuty { entry } => Some((entry.key, entry.services.len())),
+                Event::DeliverLogout { entry } => Some((entry.key, entry.services.len())),
                 _ => None,
             })
             .collect();

@@ -394,7 +394,7 @@ fn batches_at(world: &mut World, start: Now, ms: u64, input: Input) -> Vec<usize
 /// A change that no request waits for.
 fn told_command(key: TicketKey, number: u64) -> Input {
     let services = vec![(ServiceKey(number), 1)];
-    Input::Command(number, Command::Told { key, services })
+    Input::Command(number, Command::LogoutsSent { key, services })
 }
 
 #[test]

@@ -118,7 +118,7 @@ fn a_field_that_only_one_node_knows_lives_through_a_rolling_restart() {
     }
     world.until("all are equal", World::converged);
     for (i, node) in world.running() {
-        let own = node.store.own_time(world.mono(i));
+        let own = node.store.ticket_time(world.mono(i));
         for (session, elsewhere) in [(optional, Liveness::Live), (essential, Liveness::Foreign)] {
             let ticket = node.store.find(&session).unwrap();
             assert_eq!(ticket.body.fields.get(NEW), Some(&b"new"[..]));

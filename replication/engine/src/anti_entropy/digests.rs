@@ -1,0 +1,251 @@
+//! Digests of shards and of their buckets, updated with every join (rule 19).
+//!
+//! A digest is the XOR of the digests of whole entries, so it can be updated in place, and the order does not
+//! matter. A bucket has the tickets that expire within the same five minutes.
+//!
+//! Each node deletes ended tickets at a moment of its own. So a comparison starts at an [`Edge`], exact to
+//! two seconds, and ignores what ends before it. For this, buckets that end soon also have digests for slots
+//! of two seconds. Two nodes never have quite the same edge, so a digest matches if it fits any edge that the
+//! peer may have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use castor_proto::ids::TicketTime;
+
+use crate::anti_entropy::recent::Span;
+
+/// Length of a bucket, milliseconds.
+const BUCKET_MS: u64 = 300_000;
+
+/// Length of a slot, milliseconds: the tolerance between clocks. A bucket has a whole number of slots.
+const SLOT_MS: u64 = 2_000;
+
+/// Slots in a bucket.
+const SLOTS: u32 = (BUCKET_MS / SLOT_MS) as u32;
+
+/// How many buckets have slots, counted from the present one. Computing all shards anew takes 256 s, less
+/// than a bucket lasts, so the second bucket has its slots when it is needed.
+const NEAR: u32 = 2;
+
+/// The bucket of a hard expiry.
+pub(crate) fn bucket_of(hard_expiry: TicketTime) -> u32 {
+    u32::try_from(hard_expiry / BUCKET_MS).unwrap_or(u32::MAX)
+}
+
+fn slot_of(hard_expiry: TicketTime) -> u32 {
+    u32::try_from(hard_expiry / SLOT_MS).unwrap_or(u32::MAX)
+}
+
+/// Tickets that end before this slot are ignored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Edge(u32);
+
+impl Edge {
+    /// Nothing is ignored.
+    pub(crate) const NONE: Self = Self(0);
+
+    /// Ignores what has ended at this moment, to within a slot.
+    pub(crate) fn at(moment: TicketTime) -> Self {
+        Self(slot_of(moment))
+    }
+
+    /// Ignores also what ends shortly after this moment.
+    pub(crate) fn after(moment: TicketTime) -> Self {
+        Self(slot_of(moment).saturating_add(1))
+    }
+
+    /// Ignores also everything in earlier buckets than this one.
+    pub(crate) fn from(self, bucket: u32) -> Self {
+        Self(self.0.max(bucket.saturating_mul(SLOTS)))
+    }
+
+    /// The first bucket that is not ignored as a whole.
+    pub(crate) fn bucket(self) -> u32 {
+        self.0 / SLOTS
+    }
+
+    /// Whether a ticket with this end is ignored.
+    pub(crate) fn leaves_out(self, hard_expiry: TicketTime) -> bool {
+        slot_of(hard_expiry) < self.0
+    }
+}
+
+/// The edges that a peer may have, the most likely one first.
+pub(crate) struct Edges(Vec<Edge>);
+
+impl Edges {
+    /// For a peer whose clock is between these two moments, starting at this bucket or later.
+    pub(crate) fn between(earliest: TicketTime, latest: TicketTime, bucket: u32) -> Self {
+        let slots = slot_of(earliest)..=slot_of(latest);
+        let mut edges: Vec<Edge> = slots.rev().map(|slot| Edge(slot).from(bucket)).collect();
+        edges.dedup();
+        Self(edges)
+    }
+
+    fn fit(&self, holds: impl Fn(Edge) -> bool) -> bool {
+        self.0.iter().any(|edge| holds(*edge))
+    }
+}
+
+#[derive(Default, Clone)]
+struct Shard {
+    /// The digest of all buckets.
+    total: u128,
+    /// For each bucket its digest and the number of entries.
+    buckets: BTreeMap<u32, (u128, u64)>,
+    /// Digests of slots, for the buckets before `near`.
+    slots: BTreeMap<u32, u128>,
+    near: u32,
+}
+
+impl Shard {
+    fn new(ticket_time: TicketTime) -> Self {
+        Self {
+            near: bucket_of(ticket_time).saturating_add(NEAR),
+            ..Self::default()
+        }
+    }
+
+    fn flip(&mut self, hard_expiry: TicketTime, digest: u128, entries: i64) {
+        let bucket = bucket_of(hard_expiry);
+        self.total ^= digest;
+        let held = self.buckets.entry(bucket).or_default();
+        held.0 ^= digest;
+        held.1 = held.1.saturating_add_signed(entries);
+        if held.1 == 0 && held.0 == 0 {
+            self.buckets.remove(&bucket);
+        }
+        if bucket < self.near {
+            let slot = self.slots.entry(slot_of(hard_expiry)).or_default();
+            *slot ^= digest;
+            if *slot == 0 {
+                self.slots.remove(&slot_of(hard_expiry));
+            }
+        }
+    }
+
+    /// The digest of what is ignored in the edge's own bucket.
+    fn ended(&self, edge: Edge) -> u128 {
+        let first = edge.bucket().saturating_mul(SLOTS);
+        let ended = self.slots.range(first..edge.0);
+        ended.fold(0, |sum, (_, digest)| sum ^ digest)
+    }
+
+    fn from(&self, edge: Edge) -> u128 {
+        // Only few buckets are ignored: those that ended just now.
+        let before = self.buckets.range(..edge.bucket());
+        let before = before.fold(0, |sum, (_, (digest, _))| sum ^ digest);
+        self.total ^ before ^ self.ended(edge)
+    }
+
+    fn bucket(&self, bucket: u32, edge: Edge) -> u128 {
+        let whole = self.buckets.get(&bucket).map_or(0, |(digest, _)| *digest);
+        match bucket.cmp(&edge.bucket()) {
+            std::cmp::Ordering::Less => 0,
+            std::cmp::Ordering::Equal => whole ^ self.ended(edge),
+            std::cmp::Ordering::Greater => whole,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Digests {
+    shards: Vec<Shard>,
+}
+
+impl Digests {
+    /// Digests of an empty store at this ticket time.
+    pub(crate) fn new(ticket_time: TicketTime) -> Self {
+        Self {
+            shards: vec![Shard::new(ticket_time); 256],
+        }
+    }
+
+    /// Updates the digests after an entry was added, changed or deleted. `digest` is the XOR of the digests
+    /// before and after; `entries` is the change of the number of entries.
+    pub(crate) fn flip(&mut self, shard: u8, hard_expiry: TicketTime, digest: u128, entries: i64) {
+        if let Some(shard) = self.shards.get_mut(usize::from(shard)) {
+            shard.flip(hard_expiry, digest, entries);
+        }
+    }
+
+    /// The digest of each shard.
+    pub(crate) fn shards(&self, edge: Edge) -> Vec<u128> {
+        self.shards.iter().map(|shard| shard.from(edge)).collect()
+    }
+
+    /// The shards that differ from the peer's digests, whichever edge it has.
+    pub(crate) fn differing_shards(&self, theirs: &[u128], edges: &Edges) -> Vec<u8> {
+        let both = self.shards.iter().zip(theirs).zip(0..=255u8);
+        let differ =
+            both.filter(|((mine, theirs), _)| !edges.fit(|edge| mine.from(edge) == **theirs));
+        differ.map(|(_, shard)| shard).collect()
+    }
+
+    /// Whether these changes explain how a shard differs from the peer's digest, whichever edge it has.
+    pub(crate) fn explains(&self, shard: u8, theirs: u128, edges: &Edges, changes: &Span) -> bool {
+        let mine = self.shards.get(usize::from(shard));
+        mine.is_some_and(|mine| edges.fit(|edge| changes.contains(mine.from(edge) ^ theirs)))
+    }
+
+    /// The digests of the buckets of one shard, starting at `first`.
+    pub(crate) fn buckets(
+        &self,
+        shard: u8,
+        first: u32,
+        edge: Edge,
+    ) -> impl Iterator<Item = (u32, u128)> {
+        let shard = self.shards.get(usize::from(shard));
+        let first = first.max(edge.bucket());
+        let buckets = shard.into_iter().flat_map(move |shard| {
+            let buckets = shard.buckets.range(first..);
+            buckets.map(move |(bucket, _)| (*bucket, shard.bucket(*bucket, edge)))
+        });
+        buckets.filter(|(_, digest)| *digest != 0)
+    }
+
+    /// The buckets of a shard, within a range, that differ from the peer's digests, whichever edge it has.
+    pub(crate) fn differing_buckets(
+        &self,
+        shard: u8,
+        (first, last): (u32, u32),
+        theirs: &[(u32, u128)],
+        edges: &Edges,
+    ) -> Vec<u32> {
+        let Some(shard) = self.shards.get(usize::from(shard)) else {
+            return Vec::new();
+        };
+        let theirs: BTreeMap<u32, u128> = theirs.iter().copied().collect();
+        if first > last {
+            return Vec::new();
+        }
+        let mine = shard.buckets.range(first..=last).map(|(bucket, _)| *bucket);
+        let told = theirs.range(first..=last).map(|(bucket, _)| *bucket);
+        let all: BTreeSet<u32> = mine.chain(told).collect();
+        let differs = |bucket: &u32| {
+            let theirs = theirs.get(bucket).copied().unwrap_or(0);
+            !edges.fit(|edge| shard.bucket(*bucket, edge) == theirs)
+        };
+        all.into_iter().filter(differs).collect()
+    }
+
+    /// Computes the digests of one shard anew, from (end, digest) of its tickets. Returns whether they were
+    /// right.
+    pub(crate) fn recount(
+        &mut self,
+        shard: u8,
+        ticket_time: TicketTime,
+        held: impl Iterator<Item = (TicketTime, u128)>,
+    ) -> bool {
+        let mut counted = Shard::new(ticket_time);
+        for (end, digest) in held {
+            counted.flip(end, digest, 1);
+        }
+        let Some(kept) = self.shards.get_mut(usize::from(shard)) else {
+            return true;
+        };
+        let right = kept.total == counted.total && kept.buckets == counted.buckets;
+        *kept = counted;
+        right
+    }
+}

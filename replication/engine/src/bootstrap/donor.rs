@@ -1,0 +1,129 @@
+//! Sends shards to a node that bootstraps (rule 20).
+//!
+//! A node sends a shard only when it has applied everything in the vector of the question. It sends it in
+//! parts, so that no message is large and none delays the others for long.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::{Config, Store};
+use castor_proto::delta::Entry;
+use castor_proto::ids::Member;
+use castor_proto::message::PeerMessage;
+use castor_proto::ticket::TicketKey;
+
+use crate::Engine;
+
+/// How many lists of keys are kept for peers that fetch shards; the oldest is dropped first. With 1,000,000
+/// tickets each takes 62 KiB.
+const SERVED_MAX: usize = 64;
+
+/// The shards that are being sent in parts.
+#[derive(Default)]
+pub(crate) struct Donor {
+    listings: VecDeque<ShardListing>,
+}
+
+/// The keys of a shard that a peer fetches.
+struct ShardListing {
+    to: Member,
+    shard: u8,
+    keys: Arc<[TicketKey]>,
+}
+
+impl Donor {
+    /// The sorted keys of a shard that a peer fetches. They are listed once, for the first part. The peer
+    /// gets later tickets from the streams, or finds them in the comparison at the end.
+    fn keys_to_serve(
+        &mut self,
+        store: &Store,
+        to: &Member,
+        shard: u8,
+        after: Option<TicketKey>,
+    ) -> Arc<[TicketKey]> {
+        let is_it = |served: &ShardListing| served.shard == shard && served.to == *to;
+        let at = self.listings.iter().position(is_it);
+        if let Some(served) = at.and_then(|at| self.listings.remove(at))
+            && after.is_some()
+        {
+            let keys = Arc::clone(&served.keys);
+            self.listings.push_back(served);
+            return keys;
+        }
+        let listed = store.shard_keys(shard);
+        let keys: Arc<[TicketKey]> = listed.into_iter().map(|(key, _, _)| key).collect();
+        if self.listings.len() >= SERVED_MAX {
+            self.listings.pop_front();
+        }
+        self.listings.push_back(ShardListing {
+            to: to.clone(),
+            shard,
+            keys: Arc::clone(&keys),
+        });
+        keys
+    }
+
+    /// The entries of a shard behind `after` that fit into one message, and whether there are more.
+    fn read_part(
+        &mut self,
+        store: &Store,
+        config: &Config,
+        to: &Member,
+        shard: u8,
+        after: Option<TicketKey>,
+    ) -> (Vec<Entry>, bool) {
+        let mut entries = Vec::new();
+        let mut weight = 0;
+        let mut more = false;
+        let keys = self.keys_to_serve(store, to, shard, after);
+        let done = keys.partition_point(|key| Some(*key) <= after);
+        for key in keys.iter().skip(done) {
+            if weight > config.batch_bytes || entries.len() >= config.batch_max {
+                more = true;
+                break;
+            }
+            if let Some(entry) = store.entry(key) {
+                weight += entry.weight();
+                entries.push(entry);
+            }
+        }
+        (entries, more)
+    }
+}
+
+impl Engine {
+    pub(crate) fn on_shard_request(
+        &mut self,
+        from: &Member,
+        rpc: u64,
+        shard: u8,
+        after: Option<TicketKey>,
+        vector: &[(Member, u64)],
+    ) {
+        let reached = vector.iter().all(|(origin, start)| {
+            let peer = self.peers.exact(origin).filter(|peer| peer.is_reachable());
+            peer.is_none_or(|peer| peer.inbound.started && peer.inbound.applied >= *start)
+        });
+        if !reached {
+            return self.send(
+                from,
+                PeerMessage::ShardPart {
+                    rpc,
+                    entries: None,
+                    more: false,
+                },
+            );
+        }
+        let (entries, more) = self
+            .donor
+            .read_part(&self.store, &self.config, from, shard, after);
+        self.send(
+            from,
+            PeerMessage::ShardPart {
+                rpc,
+                entries: Some(entries),
+                more,
+            },
+        );
+    }
+}

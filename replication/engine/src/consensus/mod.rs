@@ -1,0 +1,19 @@
+//! Single use: one instance of single-decree Paxos (Lamport, 1998) for each service ticket, proxy ticket and TOTP code.
+//!
+//! The value is the id of the request that consumes the ticket, its *claim*. The acceptors are the ticket's *view*, which
+//! is fixed when it is issued. The proposer is the node that gets the validation.
+//!
+//! **Invariant.** At most one claim is decided for a ticket, and only that request is told that it is valid (rules 4 to 9).
+//!
+//! **Differences.**
+//! - Ballot 0 belongs to the issuer and needs no first phase, so the usual case takes one round trip.
+//! - Acceptors have no stable storage. A view names incarnations, and a restarted process is a new one without a vote.
+//! - Nobody issues a TOTP code, so its acceptors are the configured voters. A restarted voter recovers as in
+//!   Viewstamped Replication (`vote_recovery`).
+
+pub(crate) mod acceptor;
+pub(crate) mod codes;
+pub(crate) mod proposer;
+pub(crate) mod single_use;
+pub(crate) mod view;
+pub(crate) mod vote_recovery;

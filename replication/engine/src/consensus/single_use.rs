@@ -1,0 +1,480 @@
+//! The service and proxy tickets of this node, with its vote on each (rules 5, 6 and 9).
+//!
+//! A member votes only on tickets whose view names exactly this incarnation. `accepted` is never copied to
+//! another node. `decided` is a fact and may be.
+
+use std::sync::Arc;
+
+use crate::Gauges;
+use crate::store::expiry::ExpiryIndex;
+use castor_proto::delta::Entry;
+use castor_proto::ids::{Ballot, ClaimId, Member, TicketTime, WallMs};
+use castor_proto::limits;
+use castor_proto::message::{Ask, Refusal, Vote};
+use castor_proto::ticket::{TicketBody, TicketKey, TicketKind};
+
+use crate::store::keymap::KeyMap;
+
+/// What this node knows about one service or proxy ticket.
+pub(crate) struct SingleUseTicket {
+    pub(crate) kind: TicketKind,
+    pub(crate) hard_expiry: TicketTime,
+    pub(crate) body: Option<SingleUseBody>,
+    /// The claim that was decided, and when this node learned of it, in ticket time.
+    pub(crate) decided: Option<(ClaimId, TicketTime)>,
+    promised: Ballot,
+    accepted: Option<(Ballot, ClaimId)>,
+    /// The issuer's only value for ballot 0.
+    open: Option<ClaimId>,
+}
+
+/// What can be used once although no node has issued it (rule 23).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Once {
+    /// A TOTP code. A later one of the same credential ends it.
+    Code(Code),
+    /// Anything else.
+    Value(Value),
+}
+
+/// A value that exists between two moments, such as the id of a message that somebody has signed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Value {
+    /// Digest of whatever identifies it.
+    pub of: u128,
+    /// Nobody can have used it earlier: a date.
+    pub since: WallMs,
+    /// Nobody accepts it later: a date, at most [`Value::LIFE_MAX_MS`] after `since`.
+    pub until: WallMs,
+}
+
+impl Value {
+    /// The longest life of a value, in milliseconds.
+    pub const LIFE_MAX_MS: u64 = 3_600_000;
+}
+
+/// A TOTP code: that of one credential for one step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Code {
+    /// Digest of whatever identifies the credential.
+    pub of: u128,
+    /// Number of the step, counted from the Unix epoch ([`Config::step_ms`](crate::Config::step_ms)).
+    pub step: u64,
+}
+
+/// A body, both encoded and decoded.
+#[derive(Clone)]
+pub(crate) struct SingleUseBody {
+    pub(crate) key: TicketKey,
+    pub(crate) bytes: Arc<[u8]>,
+    pub(crate) body: Arc<TicketBody>,
+    /// What it stands for, if nobody has issued it.
+    pub(crate) once: Option<Once>,
+    /// Whether the voters decide about `once`, and not members that were chosen for it.
+    pub(crate) by_voters: bool,
+}
+
+impl SingleUseBody {
+    /// Encodes a body. `None` if it is not that of a service or proxy ticket, or if its decoder would refuse
+    /// it.
+    pub(crate) fn encode(body: TicketBody) -> Option<Self> {
+        let bytes = body.encode();
+        let fits = bytes.len() <= limits::TICKET_BODY_MAX
+            && body.check().is_ok()
+            && body.kind().is_single_use();
+        fits.then(|| Self {
+            key: body.key(),
+            bytes: bytes.into(),
+            body: Arc::new(body),
+            once: None,
+            by_voters: false,
+        })
+    }
+
+    /// Decodes a body. `None` if it is not that of a service or proxy ticket, or if it has another key than
+    /// `key`.
+    pub(crate) fn decode(bytes: &Arc<[u8]>, key: Option<&TicketKey>) -> Option<Self> {
+        let body = TicketBody::decode(bytes).ok()?;
+        let own = body.key();
+        let fits = key.is_none_or(|key| own == *key) && body.kind().is_single_use();
+        fits.then(|| Self {
+            key: own,
+            bytes: Arc::clone(bytes),
+            body: Arc::new(body),
+            once: None,
+            by_voters: false,
+        })
+    }
+}
+
+impl SingleUseTicket {
+    fn new(kind: TicketKind, hard_expiry: TicketTime) -> Self {
+        Self {
+            kind,
+            hard_expiry,
+            body: None,
+            decided: None,
+            promised: Ballot::default(),
+            accepted: None,
+            open: None,
+        }
+    }
+
+    /// Whether a claim may have used it, as far as this node knows.
+    pub(crate) fn is_used(&self) -> bool {
+        self.accepted.is_some() || self.decided.is_some()
+    }
+
+    /// Whether this node has promised or accepted anything.
+    fn has_voted(&self) -> bool {
+        self.is_used() || self.promised != Ballot::default()
+    }
+
+    /// Votes by rule 6. The caller has checked rule 5.
+    fn vote(&mut self, ask: &Ask, is_issuer: bool) -> Vote {
+        match ask {
+            Ask::Open(_) if !is_issuer => Vote::Refused(Refusal::NotInView),
+            Ask::Open(claim) => self.open(*claim),
+            Ask::Prepare(ballot) if *ballot >= self.promised => {
+                self.promised = *ballot;
+                Vote::Promise(*ballot, self.accepted)
+            }
+            Ask::Accept(ballot, claim) if *ballot >= self.promised => {
+                self.promised = *ballot;
+                self.accepted = Some((*ballot, *claim));
+                Vote::Accepted(*ballot)
+            }
+            Ask::Prepare(_) | Ask::Accept(..) => Vote::Outbid(self.promised),
+        }
+    }
+
+    fn open(&mut self, claim: ClaimId) -> Vote {
+        let free = self.promised == Ballot::default();
+        let value = match self.open {
+            Some(value) => value,
+            None if !free => return Vote::Refused(Refusal::Preempted),
+            None => claim,
+        };
+        self.open = Some(value);
+        if free {
+            self.accepted = Some((Ballot::default(), value));
+        }
+        Vote::Value {
+            claim: value,
+            accepted: free,
+        }
+    }
+}
+
+/// All service and proxy tickets of this node.
+#[derive(Default)]
+pub(crate) struct SingleUseTickets {
+    map: KeyMap<SingleUseTicket>,
+    expiry: ExpiryIndex,
+    tolerance_ms: u64,
+    /// Latest hard expiry of all deleted tickets. Nobody votes again on a ticket that ended before it,
+    /// whatever happens to ticket time.
+    forgotten: TicketTime,
+    /// The latest step of TOTP codes whose votes this node has deleted. Dates may go back
+    /// to it, by less than [`BACK_MAX`].
+    forgotten_step: u64,
+    /// The latest end of all deleted values on which this node has voted: a date, which may go back.
+    forgotten_value: WallMs,
+}
+
+/// Steps of TOTP codes in a day. If dates go back further, they were wrong before, and nobody has seen the codes and values
+/// of that time.
+const BACK_MAX: u64 = 2_880;
+
+/// The same in milliseconds.
+const BACK_MAX_MS: u64 = 86_400_000;
+
+/// Whether a step is later than `limit`, or so much earlier that `limit` comes from a wrong date.
+pub(crate) fn is_after(step: u64, limit: u64) -> bool {
+    step > limit || step.saturating_add(BACK_MAX) < limit
+}
+
+impl SingleUseTickets {
+    pub(crate) fn new(tolerance_ms: u64) -> Self {
+        Self {
+            tolerance_ms,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.map.len()
+    }
+
+    pub(crate) fn get(&self, key: &TicketKey) -> Option<&SingleUseTicket> {
+        self.map.get(key)
+    }
+
+    /// Stores a body. Returns whether the ticket is new, so that its expiry must be watched. `None` if it
+    /// ended before a ticket that is already deleted.
+    pub(crate) fn hold(&mut self, held: &SingleUseBody) -> Option<bool> {
+        let body = &held.body;
+        let news = !self.map.contains_key(&held.key);
+        if news && body.hard_expiry <= self.forgotten {
+            return None;
+        }
+        let single = self
+            .map
+            .entry(held.key)
+            .or_insert_with(|| SingleUseTicket::new(body.kind(), body.hard_expiry));
+        // Rule 3: an id has one body for ever.
+        if single.body.is_none() {
+            single.body = Some(held.clone());
+        }
+        Some(news)
+    }
+
+    /// Records that a claim was decided at `since`. `Err` if another claim is recorded, which needs an alarm.
+    pub(crate) fn decide(
+        &mut self,
+        key: TicketKey,
+        kind: TicketKind,
+        hard_expiry: TicketTime,
+        claim: ClaimId,
+        since: TicketTime,
+    ) -> Result<bool, ()> {
+        let news = !self.map.contains_key(&key);
+        let single = self
+            .map
+            .entry(key)
+            .or_insert_with(|| SingleUseTicket::new(kind, hard_expiry));
+        match single.decided {
+            Some((known, _)) if known != claim => Err(()),
+            Some(_) => Ok(news),
+            None => {
+                single.decided = Some((claim, since));
+                Ok(news)
+            }
+        }
+    }
+
+    /// Another ticket time has started, which is later by this much. The age of each decision stays the same.
+    pub(crate) fn advance(&mut self, by_ms: i64) {
+        for (_, since) in self.map.values_mut().filter_map(|s| s.decided.as_mut()) {
+            *since = since.saturating_add_signed(by_ms);
+        }
+    }
+
+    /// Answers a question about a stored ticket as the member `me` (rules 5 and 6).
+    pub(crate) fn vote(
+        &mut self,
+        key: &TicketKey,
+        me: &Member,
+        ask: &Ask,
+        now: TicketTime,
+    ) -> Vote {
+        let Some(single) = self.map.get_mut(key) else {
+            return Vote::Refused(Refusal::UnknownBody);
+        };
+        if let Some((claim, since)) = single.decided {
+            return Vote::Decided(claim, now.saturating_sub(since));
+        }
+        let Some(held) = &single.body else {
+            return Vote::Refused(Refusal::UnknownBody);
+        };
+        if !held.body.view.contains(me) {
+            return Vote::Refused(Refusal::NotInView);
+        }
+        let is_issuer = held.body.view.first() == Some(me);
+        single.vote(ask, is_issuer)
+    }
+
+    /// Deletes a ticket. The caller checks that it is past its end and the tolerance.
+    pub(crate) fn forget(&mut self, key: &TicketKey) -> Option<SingleUseTicket> {
+        let single = self.map.remove(key)?;
+        self.forgotten = self.forgotten.max(single.hard_expiry);
+        let once = single.body.as_ref().and_then(|held| held.once);
+        if let Some(once) = once.filter(|_| single.has_voted()) {
+            self.delete_vote(once);
+        }
+        Some(single)
+    }
+
+    /// The votes on this code or value are gone, so this node must never vote on it again.
+    pub(crate) fn delete_vote(&mut self, once: Once) {
+        match once {
+            Once::Code(code) if self.remembers_codes(code.step) => self.forgotten_step = code.step,
+            Once::Value(value) if self.remembers_value(value.until) => {
+                self.forgotten_value = value.until;
+            }
+            Once::Code(_) | Once::Value(_) => {}
+        }
+    }
+
+    /// The latest step of a code, and the latest end of a value, whose votes were deleted.
+    pub(crate) fn deleted_votes(&self) -> (u64, WallMs) {
+        (self.forgotten_step, self.forgotten_value)
+    }
+
+    /// Takes [`SingleUseTickets::deleted_votes`] of another voter.
+    pub(crate) fn note_deleted_votes(&mut self, (step, until): (u64, WallMs)) {
+        self.forgotten_step = self.forgotten_step.max(step);
+        self.forgotten_value = self.forgotten_value.max(until);
+    }
+
+    /// The codes and values that this node has voted on.
+    pub(crate) fn voted_on(&self) -> impl Iterator<Item = Once> {
+        let voted = self.map.values().filter(|single| single.has_voted());
+        voted.filter_map(|single| single.body.as_ref()?.once)
+    }
+
+    /// Whether this node has deleted no vote on a code of this step.
+    pub(crate) fn remembers_codes(&self, step: u64) -> bool {
+        is_after(step, self.forgotten_step)
+    }
+
+    /// Whether this node has not deleted its vote on a value that ends then.
+    pub(crate) fn remembers_value(&self, until: WallMs) -> bool {
+        until > self.forgotten_value || until.saturating_add(BACK_MAX_MS) < self.forgotten_value
+    }
+
+    /// Kind and size of every stored body.
+    pub(crate) fn bodies(&self) -> impl Iterator<Item = (TicketKind, i64)> {
+        let size = |single: &SingleUseTicket| {
+            Some((single.kind, single.body.as_ref()?.bytes.len() as i64))
+        };
+        self.map.values().filter_map(size)
+    }
+
+    /// Whether the view of any undecided ticket that has not ended contains this member (rule 21). Nobody waits for
+    /// what nobody has issued: the other voters decide it.
+    pub(crate) fn outstanding(&self, me: &Member, now: TicketTime) -> bool {
+        self.map.values().any(|single| {
+            single.decided.is_none()
+                && single.hard_expiry > now
+                && single
+                    .body
+                    .as_ref()
+                    .is_some_and(|held| held.once.is_none() && held.body.view.contains(me))
+        })
+    }
+
+    pub(crate) fn watch(&mut self, key: TicketKey, hard_expiry: u64) {
+        let end = self.deletion_time(hard_expiry);
+        self.expiry.watch(key, end);
+    }
+
+    /// When a service or proxy ticket may be deleted: later than any member may vote on it (rule 10).
+    fn deletion_time(&self, hard_expiry: u64) -> u64 {
+        hard_expiry + 2 * self.tolerance_ms
+    }
+
+    /// The encoded body of a service or proxy ticket in the store.
+    pub(crate) fn bytes(&self, key: &TicketKey) -> Option<Arc<[u8]>> {
+        self.get(key)
+            .and_then(|s| s.body.as_ref())
+            .map(|held| Arc::clone(&held.bytes))
+    }
+
+    /// What other nodes may copy of a service or proxy ticket: the body and the decided claim, but never a
+    /// vote.
+    pub(crate) fn entry(&self, key: &TicketKey) -> Option<Entry> {
+        let single = self.get(key)?;
+        let mut entry = Entry::bottom(*key, single.kind, single.hard_expiry);
+        entry.body = single.body.as_ref().map(|held| held.bytes.clone());
+        entry.decided = single.decided.map(|(claim, _)| claim);
+        Some(entry)
+    }
+
+    pub(crate) fn is_expiry_due(&self, ticket_time: TicketTime) -> bool {
+        self.expiry.is_due(ticket_time)
+    }
+
+    /// Deletes some of the tickets on which nobody may vote any more.
+    pub(crate) fn remove_expired(&mut self, ticket_time: TicketTime, gauges: &Gauges) {
+        for key in self.expiry.take_due(ticket_time) {
+            let Some(end) = self.get(&key).map(|single| single.hard_expiry) else {
+                continue;
+            };
+            if self.deletion_time(end) > ticket_time {
+                self.watch(key, end);
+            } else if let Some(single) = self.forget(&key)
+                && let Some(held) = single.body
+            {
+                gauges.add(single.kind, -1, -(held.bytes.len() as i64));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claim(n: u8) -> ClaimId {
+        ClaimId([n; 16])
+    }
+
+    fn ballot(round: u32, nonce: u64) -> Ballot {
+        Ballot { round, nonce }
+    }
+
+    #[test]
+    fn the_first_open_fixes_the_value_of_ballot_zero() {
+        let mut single = SingleUseTicket::new(TicketKind::St, 1);
+        let first = single.vote(&Ask::Open(claim(1)), true);
+        assert_eq!(
+            first,
+            Vote::Value {
+                claim: claim(1),
+                accepted: true
+            }
+        );
+        let second = single.vote(&Ask::Open(claim(2)), true);
+        assert_eq!(
+            second,
+            Vote::Value {
+                claim: claim(1),
+                accepted: true
+            }
+        );
+    }
+
+    #[test]
+    fn a_promise_shuts_the_door_of_ballot_zero() {
+        let mut single = SingleUseTicket::new(TicketKind::St, 1);
+        assert_eq!(
+            single.vote(&Ask::Prepare(ballot(1, 7)), true),
+            Vote::Promise(ballot(1, 7), None)
+        );
+        let open = single.vote(&Ask::Open(claim(1)), true);
+        assert_eq!(open, Vote::Refused(Refusal::Preempted));
+        let late = single.vote(&Ask::Accept(ballot(0, 0), claim(1)), false);
+        assert_eq!(late, Vote::Outbid(ballot(1, 7)));
+    }
+
+    #[test]
+    fn an_open_after_a_promise_repeats_the_value_without_accepting_it() {
+        let mut single = SingleUseTicket::new(TicketKind::St, 1);
+        single.vote(&Ask::Open(claim(1)), true);
+        single.vote(&Ask::Prepare(ballot(1, 7)), true);
+        let again = single.vote(&Ask::Open(claim(2)), true);
+        assert_eq!(
+            again,
+            Vote::Value {
+                claim: claim(1),
+                accepted: false
+            }
+        );
+    }
+
+    #[test]
+    fn a_promise_reports_what_was_accepted() {
+        let mut single = SingleUseTicket::new(TicketKind::St, 1);
+        single.vote(&Ask::Accept(ballot(1, 3), claim(4)), false);
+        let promise = single.vote(&Ask::Prepare(ballot(1, 9)), false);
+        assert_eq!(
+            promise,
+            Vote::Promise(ballot(1, 9), Some((ballot(1, 3), claim(4))))
+        );
+        assert_eq!(
+            single.vote(&Ask::Prepare(ballot(1, 4)), false),
+            Vote::Outbid(ballot(1, 9))
+        );
+    }
+}

@@ -1,0 +1,226 @@
+//! A voter that has restarted recovers from the other voters what it must not vote on (rule 41).
+//!
+//! This is the diskless recovery of Viewstamped Replication, applied to each code. Every quorum of an earlier
+//! process had another voter in it. A code that enough other voters have never voted on is therefore free.
+
+use std::collections::BTreeMap;
+
+use castor_proto::ids::{Member, NodeName, WallMs};
+use castor_proto::ticket::TicketKey;
+
+use crate::config::{MS, Micros};
+use crate::consensus::single_use::{Once, is_after};
+use crate::membership::peers::Peer;
+use crate::membership::reachability::Quorum;
+use crate::{Engine, Reply};
+
+/// Most codes and values in a report, so that it fits into one answer.
+const REPORT_MAX: usize = 20_000;
+
+/// How long a draining voter waits for a new one to fetch its report, after the report has become possible.
+const FETCH_TIME: Micros = 2_000 * MS;
+
+/// What one voter tells another that has restarted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VoteReport {
+    /// The process that it was made for.
+    pub to: Member,
+    /// Digest of the list of voters.
+    pub voters: u64,
+    /// The report is complete for later steps than this.
+    pub horizon: u64,
+    /// The latest step of a code, and the latest end of a value, whose votes were deleted.
+    pub deleted: (u64, WallMs),
+    /// What may have been used.
+    pub voted: Vec<Once>,
+}
+
+/// What a node knows about votes beside its own tickets.
+#[derive(Default)]
+pub(crate) struct VoteMemory {
+    /// As [`Config::step_ms`](crate::Config::step_ms).
+    step_ms: u64,
+    /// Up to this step, an earlier process or another list of voters may have decided codes unknown here.
+    horizon: u64,
+    /// The horizon before the recovery. Up to it an earlier process may have opened ballot 0.
+    recovered: u64,
+    /// For each peer, the step after which it has voted by this node's list only.
+    same_list_after: BTreeMap<NodeName, u64>,
+    reports: BTreeMap<NodeName, VoteReport>,
+    /// Codes and values that may be used, by their end. Each has the one ticket that may still be voted on, if any.
+    marks: BTreeMap<(WallMs, Once), Option<TicketKey>>,
+}
+
+impl VoteMemory {
+    pub(crate) fn new(step_ms: u64) -> Self {
+        Self {
+            step_ms,
+            ..Self::default()
+        }
+    }
+
+    /// Whether all votes of this node's name on this step are accounted for.
+    pub(crate) fn covers(&self, step: u64) -> bool {
+        is_after(step, self.horizon)
+    }
+
+    /// Whether an earlier process may have opened ballot 0 for this step.
+    pub(crate) fn was_recovered(&self, step: u64) -> bool {
+        !is_after(step, self.recovered)
+    }
+
+    /// Nothing is known about the votes up to this step.
+    pub(crate) fn forget(&mut self, upto: u64) {
+        if self.covers(upto) {
+            self.horizon = upto;
+        }
+        self.reports.clear();
+    }
+
+    /// The list of voters has changed.
+    pub(crate) fn forget_lists(&mut self) {
+        self.same_list_after.clear();
+    }
+
+    /// From now on this node votes on no other ticket of this code or value than `ticket`.
+    pub(crate) fn mark(&mut self, once: Once, ticket: Option<TicketKey>) {
+        let (_, ends) = once.span(self.step_ms);
+        self.marks.entry((ends, once)).or_insert(ticket);
+    }
+
+    /// Whether a code or value may have been used by another ticket than this one, or by an earlier process.
+    pub(crate) fn is_marked(&self, once: Once, ticket: Option<TicketKey>) -> bool {
+        let (_, ends) = once.span(self.step_ms);
+        let mark = self.marks.get(&(ends, once));
+        mark.is_some_and(|mark| mark.is_none() || *mark != ticket)
+    }
+}
+
+impl Engine {
+    /// This node votes on later steps than this. It cannot tell before its dates are backed.
+    pub(crate) fn horizon(&self) -> u64 {
+        match self.dates.are_backed() {
+            true => self.votes.horizon,
+            false => u64::MAX,
+        }
+    }
+
+    /// A peer's horizon is at least the moment when it took its list.
+    pub(crate) fn note_horizons(&mut self) {
+        let own = self.config.voters_digest();
+        let known = &mut self.votes.same_list_after;
+        known.retain(|node, _| self.config.voters.contains(node));
+        for (node, notice) in &self.notices {
+            if notice.voters == own {
+                let after = known.entry(node.clone()).or_insert(notice.horizon);
+                *after = notice.horizon.min(*after);
+            } else {
+                known.remove(node);
+            }
+        }
+    }
+
+    pub(crate) fn quorum(&self) -> Quorum {
+        let (own, step) = (
+            self.config.voters_digest(),
+            self.date() / self.config.step_ms,
+        );
+        let votes = |peer: &&Peer| {
+            let notice = self.notices.get(&peer.member.node);
+            self.config.is_voter(&peer.member.node)
+                && notice.is_none_or(|notice| notice.voters == own && notice.horizon < step)
+        };
+        let voting = self.reached().filter(votes).count();
+        match voting + usize::from(self.votes_in_ms() == Some(0)) {
+            _ if self.config.voters.is_empty() => Quorum::NoVoters,
+            voting if 2 * voting > self.config.voters.len() => Quorum::Present,
+            _ => Quorum::Lost,
+        }
+    }
+
+    /// The voters whose reports this node wants now.
+    pub fn wanted_reports(&self) -> Vec<NodeName> {
+        let is_silent = self.dates.are_backed() && self.votes_in_ms().is_some_and(|ms| ms > 0);
+        let voters = self.reached().map(|peer| &peer.member.node);
+        let voters = voters.filter(|node| is_silent && self.config.is_voter(node));
+        let unasked = voters.filter(|node| !self.votes.reports.contains_key(node));
+        unasked.cloned().collect()
+    }
+
+    pub(crate) fn report_votes(&mut self, command: u64, to: &NodeName) {
+        let report = self.make_report(to);
+        if let Some(peer) = self.peers.get_mut(to) {
+            peer.has_report |= report.is_some();
+        }
+        self.reply(command, Reply::VoteReport(report.map(Box::new)));
+    }
+
+    fn make_report(&self, to: &NodeName) -> Option<VoteReport> {
+        let peer = self.peers.get(to).filter(|peer| peer.is_reachable())?;
+        // Until then a claim may be running that has a vote of the earlier process, and has not come here yet.
+        let is_settled = self.now.mono > peer.linked_at + self.config.claim_deadline;
+        let horizon = self.horizon().max(*self.votes.same_list_after.get(to)?);
+        if !is_settled || horizon == u64::MAX || !self.config.is_voter(&self.config.me.node) {
+            return None;
+        }
+        let step_ms = self.config.step_ms;
+        let step_of = |once: &Once| once.span(step_ms).0 / step_ms;
+        let marked = self.votes.marks.keys().map(|(_, once)| *once);
+        let mut voted: Vec<Once> = self.single_use.voted_on().chain(marked).collect();
+        voted.sort_unstable_by_key(|once| (std::cmp::Reverse(step_of(once)), *once));
+        let left_out = voted.get(REPORT_MAX).map_or(0, step_of);
+        voted.truncate(REPORT_MAX);
+        Some(VoteReport {
+            to: peer.member.clone(),
+            voters: self.config.voters_digest(),
+            horizon: horizon.max(left_out),
+            deleted: self.single_use.deleted_votes(),
+            voted,
+        })
+    }
+
+    pub(crate) fn on_vote_report(&mut self, from: NodeName, report: VoteReport) {
+        let is_own = report.to == self.config.me && report.voters == self.config.voters_digest();
+        if !is_own || !self.config.is_voter(&from) || !self.dates.are_backed() {
+            return;
+        }
+        self.single_use.note_deleted_votes(report.deleted);
+        for once in &report.voted {
+            self.votes.mark(*once, None);
+        }
+        let voted = Vec::new();
+        self.votes
+            .reports
+            .insert(from, VoteReport { voted, ..report });
+        // So many of the other voters have one in common with every quorum.
+        let needed = self.config.voters.len().div_ceil(2);
+        let mut horizons: Vec<u64> = self.votes.reports.values().map(|it| it.horizon).collect();
+        horizons.sort_unstable();
+        if let Some(horizon) = horizons.get(needed - 1)
+            && *horizon < self.votes.horizon
+        {
+            self.votes.recovered = self.votes.recovered.max(self.votes.horizon);
+            self.votes.horizon = *horizon;
+        }
+    }
+
+    /// Whether a voter that has just started still needs the report of this one. A rolling restart would take it away.
+    pub(crate) fn owes_report(&self) -> bool {
+        let wait = self.config.claim_deadline + FETCH_TIME;
+        let waits = |peer: &Peer| {
+            let is_new = self.now.mono < peer.linked_at + wait;
+            is_new && !peer.has_report && self.config.is_voter(&peer.member.node)
+        };
+        self.votes_in_ms() == Some(0) && self.reached().any(waits)
+    }
+
+    pub(crate) fn expire_marks(&mut self) {
+        let ended = self.date().saturating_sub(2 * self.config.tolerance_ms);
+        while let Some(first) = self.votes.marks.first_entry()
+            && first.key().0 < ended
+        {
+            let ((_, once), _) = first.remove_entry();
+            self.single_use.delete_vote(once);
+        }
+    }
+}

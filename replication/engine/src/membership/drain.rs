@@ -1,0 +1,87 @@
+//! Leaves service without losing a ticket (rule 21).
+
+use castor_proto::message::Phase;
+
+use crate::config::Micros;
+use crate::timers::Timer;
+use crate::{Engine, Event, MS, Reply};
+
+/// How often the node checks whether the drain is complete.
+const STEP: Micros = 50 * MS;
+
+#[derive(Default)]
+pub(crate) struct Drain {
+    until: Option<Micros>,
+    drained: bool,
+}
+
+impl Engine {
+    pub(crate) fn start_drain(&mut self, command: u64) {
+        self.reply(command, Reply::Done);
+        if self.drain.until.is_some() {
+            return;
+        }
+        self.drain = Drain {
+            until: Some(self.now.mono + self.config.drain_timeout),
+            drained: false,
+        };
+        // Draining is a phase of a full node. One that is not bootstrapped must not claim it.
+        if self.bootstrap.is_done() {
+            self.set_phase(Phase::Draining);
+        }
+        self.drain_step();
+    }
+
+    pub(crate) fn resume(&mut self, command: u64) {
+        if self.drain.until.take().is_some() {
+            let phase = if self.bootstrap.is_done() {
+                Phase::Ready
+            } else {
+                Phase::Empty
+            };
+            self.set_phase(phase);
+        }
+        self.reply(command, Reply::Done);
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.drain.until.is_some()
+    }
+
+    pub(crate) fn drain_step(&mut self) {
+        let Some(until) = self.drain.until else {
+            return;
+        };
+        if self.drain.drained {
+            return;
+        }
+        if self.now.mono >= until || self.is_drained() {
+            self.drain.drained = true;
+            return self.event(Event::Drained);
+        }
+        self.timers.set(self.now.mono + STEP, Timer::Drain);
+    }
+
+    /// Whether no open ticket names this incarnation, and every living peer has the whole stream and its report of
+    /// votes.
+    fn is_drained(&self) -> bool {
+        // After a pause no peer seems to be alive until it has answered again.
+        if !self.bootstrap.is_done() {
+            return false;
+        }
+        let head = self.stream.head();
+        let mut live = self
+            .peers
+            .iter()
+            .filter(|peer| peer.is_reachable() && !peer.suspect)
+            .peekable();
+        if live.peek().is_none() {
+            return true;
+        }
+        live.all(|peer| peer.out.acked >= head)
+            && !self.owes_report()
+            && !self
+                .single_use
+                .outstanding(&self.config.me, self.ticket_time())
+    }
+}

@@ -1,0 +1,410 @@
+//! What this node knows about each peer: link, gossip, heartbeats, phase.
+//!
+//! If gossip calls a peer alive, this may come from a third node, so only a link of this node counts for a
+//! view (rule 2). A peer that has not answered in time is suspect until it says something again. So a dead
+//! node costs one time-out, and not one for each ticket.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use castor_proto::ids::{Member, NodeName, TicketTime, ZoneName};
+use castor_proto::limits::MEMBERS_MAX;
+use castor_proto::message::Phase;
+use castor_proto::ticket::TicketKey;
+use castor_proto::version::WireVersion;
+
+use crate::clock::dates::HostClock;
+use crate::config::{MS, Micros};
+use crate::membership::violations::Violations;
+use crate::stream::log::{Cursor, Gap};
+
+/// Longer round trips are not taken into account.
+pub(crate) const RTT_MAX: Micros = 1_000 * MS;
+
+/// What gossip believes about a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Gossip {
+    /// Gossip has not met this incarnation.
+    Unmet,
+    Alive,
+    Dead,
+}
+
+impl Inbound {
+    /// Records that everything up to `seq` is joined.
+    pub(crate) fn reach(&mut self, seq: u64, ticket_time: TicketTime) {
+        if seq > self.applied {
+            self.applied = seq;
+            self.applied_at = ticket_time;
+        }
+    }
+}
+
+/// How far this node has come in the stream of a peer.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Inbound {
+    /// Everything up to this sequence is joined.
+    pub(crate) applied: u64,
+    /// Ticket time when that was reached; 0 if never.
+    pub(crate) applied_at: TicketTime,
+    /// The number of the subscription whose answer is awaited; 0 for none.
+    pub(crate) nonce: u64,
+    /// Whether the stream has started over the present link.
+    pub(crate) started: bool,
+    /// The last sequence before the start of the stream: what shards must have (rule 20).
+    pub(crate) start: u64,
+    /// The head of the stream when it started. Later changes were made after that.
+    pub(crate) past: u64,
+    /// Highest sequence that this stream is known to have.
+    pub(crate) head: u64,
+    /// When this node last subscribed.
+    pub(crate) asked_at: Micros,
+    /// How often the stream has skipped changes.
+    pub(crate) gaps: u64,
+    /// How many of these gaps a comparison with the peer has closed.
+    pub(crate) closed: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Peer {
+    pub(crate) member: Member,
+    pub(crate) link: bool,
+    pub(crate) gossip: Gossip,
+    pub(crate) phase: Option<Phase>,
+    /// The zone that it names by gossip; older releases name none.
+    pub(crate) zone: Option<ZoneName>,
+    /// What it says about its time by gossip; older releases say nothing.
+    pub(crate) clock: Option<HostClock>,
+    /// When it sent its phase, by its own monotonic clock.
+    pub(crate) told_at: u64,
+    /// The phase in its answer to this node's latest heartbeat on the present link. Nobody knows when it was
+    /// true, so only the bootstrap uses it, where an outdated phase costs no more than a comparison.
+    pub(crate) answered: Option<Phase>,
+    /// When the present link came up.
+    pub(crate) linked_at: Micros,
+    /// Whether it has not answered a question in time and has said nothing since.
+    pub(crate) suspect: bool,
+    /// Whether it has not acknowledged in time and has not caught up since.
+    pub(crate) lagging: bool,
+    /// Whether a repair with it must still run, or run again.
+    pub(crate) repair_due: bool,
+    /// Whether it is fenced (rule 1). Nothing that it says counts.
+    pub(crate) fenced: bool,
+    /// Whether it has fetched this node's report of votes (rule 41).
+    pub(crate) has_report: bool,
+    pub(crate) violations: Violations,
+    /// When it last said that this process's memory went back.
+    pub(crate) accused_at: Option<Micros>,
+    /// The wire version of the link, as soon as it is known.
+    pub(crate) wire: Option<WireVersion>,
+    /// The newest wire version that it reports by gossip.
+    pub(crate) says_wire: Option<u16>,
+    pub(crate) srtt: Micros,
+    pub(crate) rttvar: Micros,
+    pub(crate) heard_at: Micros,
+    /// When the latest heartbeat that it has answered was sent.
+    pub(crate) answered_at: Micros,
+    /// When this node last sent it a heartbeat, and the phase in it.
+    pub(crate) pinged: (Micros, Option<Phase>),
+    /// When its own latest heartbeat came.
+    pub(crate) greeted_at: Micros,
+    /// The later of the two. What may wait travels with heartbeats and their answers.
+    pub(crate) met_at: Micros,
+    /// When gossip declared it dead.
+    pub(crate) died_at: Micros,
+    pub(crate) out: Cursor,
+    pub(crate) inbound: Inbound,
+}
+
+impl Peer {
+    fn new(member: Member, out: Cursor) -> Self {
+        Self {
+            member,
+            link: false,
+            gossip: Gossip::Unmet,
+            phase: None,
+            zone: None,
+            clock: None,
+            told_at: 0,
+            answered: None,
+            linked_at: 0,
+            suspect: false,
+            lagging: false,
+            repair_due: false,
+            fenced: false,
+            has_report: false,
+            violations: Violations::default(),
+            accused_at: None,
+            wire: None,
+            says_wire: None,
+            srtt: 0,
+            rttvar: 0,
+            heard_at: 0,
+            answered_at: 0,
+            pinged: (0, None),
+            greeted_at: 0,
+            met_at: 0,
+            died_at: 0,
+            out,
+            inbound: Inbound::default(),
+        }
+    }
+
+    /// Whether it can be in a view (rule 2).
+    pub(crate) fn is_eligible(&self) -> bool {
+        self.link
+            && !self.suspect
+            && !self.fenced
+            && !self.is_given_up()
+            && self.phase == Some(Phase::Ready)
+    }
+
+    /// Whether gossip has declared it dead, and it has not answered on the link since. An answer is newer
+    /// than the word of gossip, which comes late after this process was stopped for a while.
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.gossip == Gossip::Dead && self.answered_at < self.died_at
+    }
+
+    /// Whether it is shown to users as present. The link of a killed process lasts some seconds longer than
+    /// the process, and gossip notices its death earlier. A new process is linked before gossip has met it.
+    pub(crate) fn seems_there(&self) -> bool {
+        self.gossip == Gossip::Alive || (self.link && !self.is_given_up())
+    }
+
+    /// Whether a logout waits for its acknowledgement (rule 15).
+    pub(crate) fn is_owed(&self) -> bool {
+        !self.fenced && (self.out.subscribed || self.gossip == Gossip::Alive)
+    }
+
+    /// Whether exactly this incarnation is linked or believed alive.
+    pub(crate) fn is_present(&self) -> bool {
+        self.link || self.gossip == Gossip::Alive
+    }
+
+    /// The newest wire version that it is known to speak; 0 if it has not said anything about it.
+    pub(crate) fn newest_wire(&self) -> u16 {
+        let spoken = self.wire.map(WireVersion::number);
+        self.says_wire.max(spoken).unwrap_or(0)
+    }
+
+    /// Whether it can be asked something now.
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.link && !self.fenced
+    }
+
+    /// When the oldest change was made that it is not known to have. A peer that has nothing may be filling
+    /// itself, as its first heartbeat will tell.
+    pub(crate) fn behind_since(&self) -> Option<Micros> {
+        let counts = |gap: &Gap| !gap.whole || self.phase.is_some();
+        let gap = self.out.gap.filter(counts).map(|gap| gap.since);
+        [self.out.lag_since, gap].into_iter().flatten().min()
+    }
+
+    /// How far this node has every change of its stream. `None` behind an open gap, and if its memory went back, because a
+    /// number then stands for two changes.
+    pub(crate) fn complete_to(&self) -> Option<u64> {
+        let is_whole = self.inbound.closed == self.inbound.gaps && !self.fenced;
+        is_whole.then_some(self.inbound.applied)
+    }
+
+    /// Whether it has said that it serves.
+    pub(crate) fn serves(&self) -> bool {
+        is_serving(self.phase)
+    }
+
+    /// Whether it has said in a heartbeat or an answer that it serves. Its own heartbeats may start a while
+    /// after the link.
+    pub(crate) fn may_serve(&self) -> bool {
+        is_serving(self.phase) || is_serving(self.answered)
+    }
+
+    /// Whether it serves but has not shown yet that its own link to this incarnation works. It could not
+    /// validate a ticket that is issued here.
+    pub(crate) fn may_be_deaf(&self) -> bool {
+        self.is_reachable() && !self.suspect && self.may_serve() && !self.out.subscribed
+    }
+
+    /// Whether it is unknown if it serves, although an answer on the present link should come soon.
+    pub(crate) fn is_unclear(&self) -> bool {
+        let silent = self.answered.is_none() && !self.serves();
+        self.is_reachable() && !self.suspect && silent
+    }
+
+    /// Learns from a round trip. One above a second is ignored, because it comes from a process that was
+    /// stopped, not from the network.
+    pub(crate) fn measure(&mut self, rtt: Micros) {
+        if rtt > RTT_MAX {
+            return;
+        }
+        if self.srtt == 0 {
+            self.srtt = rtt.max(1);
+            self.rttvar = rtt / 2;
+        } else {
+            let deviation = self.srtt.abs_diff(rtt);
+            self.rttvar = (3 * self.rttvar + deviation) / 4;
+            self.srtt = (7 * self.srtt + rtt) / 8;
+        }
+    }
+
+    /// Three times an estimate of the 99th percentile of the round trip.
+    pub(crate) fn round_trip_timeout(&self) -> Micros {
+        3 * (self.srtt + 4 * self.rttvar)
+    }
+}
+
+fn is_serving(phase: Option<Phase>) -> bool {
+    matches!(phase, Some(Phase::Ready | Phase::Draining))
+}
+
+#[derive(Default)]
+pub(crate) struct Peers {
+    by_name: BTreeMap<NodeName, Peer>,
+    /// Fenced incarnations that were forgotten: the last ones, at most as many as a cluster has members. They
+    /// stay fenced, because forgetting does not repair a memory that went back (rule 1).
+    fenced: VecDeque<Member>,
+}
+
+impl Peers {
+    pub(crate) fn get(&self, name: &NodeName) -> Option<&Peer> {
+        self.by_name.get(name)
+    }
+
+    pub(crate) fn get_mut(&mut self, name: &NodeName) -> Option<&mut Peer> {
+        self.by_name.get_mut(name)
+    }
+
+    /// The peer, if its known incarnation is exactly this one.
+    pub(crate) fn exact(&self, member: &Member) -> Option<&Peer> {
+        self.by_name
+            .get(&member.node)
+            .filter(|peer| peer.member == *member)
+    }
+
+    pub(crate) fn exact_mut(&mut self, member: &Member) -> Option<&mut Peer> {
+        self.by_name
+            .get_mut(&member.node)
+            .filter(|peer| peer.member == *member)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Peer> {
+        self.by_name.values()
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
+        self.by_name.values_mut()
+    }
+
+    /// Adds a member. It replaces an older incarnation with the same name. `out` is the place of a new member
+    /// in the stream.
+    pub(crate) fn admit(&mut self, member: &Member, out: Cursor) -> &mut Peer {
+        let peer = self
+            .by_name
+            .entry(member.node.clone())
+            .or_insert_with(|| Peer::new(member.clone(), out.clone()));
+        if peer.member != *member {
+            *peer = Peer::new(member.clone(), out);
+        }
+        peer.fenced |= self.fenced.contains(member);
+        peer
+    }
+
+    pub(crate) fn remove(&mut self, name: &NodeName) {
+        let removed = self.by_name.remove(name);
+        let Some(fenced) = removed.filter(|peer| peer.fenced) else {
+            return;
+        };
+        if !self.fenced.contains(&fenced.member) {
+            self.fenced.push_back(fenced.member);
+        }
+        if self.fenced.len() > MEMBERS_MAX {
+            self.fenced.pop_front();
+        }
+    }
+
+    /// How long to wait for these members.
+    pub(crate) fn timeout_for(&self, members: &[Member], (low, high): (Micros, Micros)) -> Micros {
+        let slowest = members
+            .iter()
+            .filter_map(|m| self.exact(m))
+            .map(|peer| peer.round_trip_timeout())
+            .max();
+        slowest.unwrap_or(low).clamp(low, high)
+    }
+
+    pub(crate) fn reachable(&self) -> Vec<Member> {
+        let reachable = self.iter().filter(|peer| peer.is_reachable());
+        reachable.map(|peer| peer.member.clone()).collect()
+    }
+
+    /// Whether another incarnation has taken its place, it was forgotten, or neither link nor gossip has it.
+    /// A member that is only slow for a while continues with its logouts itself; otherwise services would
+    /// be told twice.
+    pub(crate) fn is_gone(&self, member: &Member) -> bool {
+        !self.exact(member).is_some_and(Peer::is_present)
+    }
+
+    /// A member did not answer in time.
+    pub(crate) fn suspect(&mut self, member: &Member) {
+        if let Some(peer) = self.exact_mut(member) {
+            peer.suspect = true;
+        }
+    }
+
+    /// The peers to wait for, and how many others should know but are left out. Without `strict`, as for a
+    /// new session, a peer that has stopped acknowledging is left out, so that it does not delay every
+    /// request.
+    pub(crate) fn owed(&self, strict: bool) -> (Vec<Member>, usize) {
+        // Rules 15 and 16 include peers that are not ready.
+        let owed: Vec<_> = self.iter().filter(|peer| peer.is_owed()).collect();
+        let waited: Vec<Member> = owed
+            .iter()
+            .filter(|peer| strict || !peer.lagging)
+            .map(|peer| peer.member.clone())
+            .collect();
+        let skipped = owed.len() - waited.len();
+        (waited, skipped)
+    }
+
+    /// Among the nodes that are believed alive, the one with the greatest digest of ticket and node name.
+    pub(crate) fn rendezvous(&self, me: &Member, key: &TicketKey) -> Member {
+        let weigh = |member: &Member| {
+            let mut hasher = blake3::Hasher::new();
+            hasher
+                .update(&key.0)
+                .update(member.node.as_str().as_bytes());
+            *hasher.finalize().as_bytes()
+        };
+        let live = self
+            .iter()
+            .filter(|peer| peer.is_eligible())
+            .map(|peer| &peer.member);
+        live.chain(std::iter::once(me))
+            .max_by_key(|member| weigh(member))
+            .unwrap_or(me)
+            .clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use castor_proto::ids::Incarnation;
+
+    use super::*;
+
+    fn member(incarnation: u8) -> Member {
+        Member {
+            node: NodeName::parse("n1").unwrap(),
+            incarnation: Incarnation([incarnation; 16]),
+        }
+    }
+
+    #[test]
+    fn who_was_fenced_is_fenced_when_met_again_and_its_next_incarnation_is_not() {
+        let mut peers = Peers::default();
+        peers.admit(&member(1), Cursor::default()).fenced = true;
+        peers.remove(&member(1).node);
+        assert!(peers.admit(&member(1), Cursor::default()).fenced);
+        assert!(!peers.admit(&member(2), Cursor::default()).fenced);
+        peers.remove(&member(2).node);
+        assert!(!peers.admit(&member(2), Cursor::default()).fenced);
+    }
+}

@@ -1,0 +1,220 @@
+//! Which members this node reaches, and whether the reverse proxy should prefer it (rules 38 and 39).
+//!
+//! A node cannot tell a partition from the death of the other nodes. So nothing here stops it from serving.
+
+use castor_proto::ids::{Member, NodeName};
+use castor_proto::message::Phase;
+
+use crate::config::{MS, Micros};
+use crate::membership::peers::{Gossip, Peer};
+use crate::{Engine, Event, PAUSE};
+
+/// By then the other nodes have noticed if a silent peer is dead, and not only cut off from this node.
+const CUT_PAIR: Micros = 3_000 * MS;
+
+/// How much of the cluster a node reaches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Connectivity {
+    /// Every member and every seed.
+    #[default]
+    Complete,
+    /// More than half of the nodes, itself included.
+    Majority,
+    /// Half of the nodes or fewer.
+    Minority,
+    /// No other node, although there should be some.
+    Isolated,
+}
+
+impl Connectivity {
+    /// All states.
+    pub const ALL: [Self; 4] = [
+        Self::Complete,
+        Self::Majority,
+        Self::Minority,
+        Self::Isolated,
+    ];
+
+    /// Its name in metrics and in the status.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Complete => "complete",
+            Self::Majority => "majority",
+            Self::Minority => "minority",
+            Self::Isolated => "isolated",
+        }
+    }
+}
+
+/// Whether the voters can decide about TOTP codes (rule 23).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Quorum {
+    /// No voters are configured.
+    #[default]
+    NoVoters,
+    /// This node reaches a majority of voters that vote now.
+    Present,
+    /// It does not.
+    Lost,
+}
+
+/// What a node reaches at the moment.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Reachability {
+    /// How much of the cluster.
+    pub connectivity: Connectivity,
+    /// Whether the reverse proxy should prefer this node. If not, it is the last resort.
+    pub primary: bool,
+    /// Whether it reaches the MFA quorum.
+    pub quorum: Quorum,
+    /// A view of the first ready nodes by name. All nodes on one side of a partition have the same (rule 42).
+    pub live: Vec<Member>,
+}
+
+/// What is known about the configured seeds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Seeds {
+    /// How many other nodes they stand for.
+    pub nodes: usize,
+    /// How many of them have never answered.
+    pub silent: usize,
+    /// How many addresses have refused this node, and have not accepted it since.
+    pub refused: usize,
+    /// Whether the first DNS look-up of a name is still running.
+    pub resolving: bool,
+}
+
+impl Seeds {
+    /// The seeds of a node that has not called them yet.
+    pub fn uncalled(count: usize) -> Self {
+        Self {
+            nodes: count,
+            silent: count,
+            ..Self::default()
+        }
+    }
+}
+
+/// What a node gossips for the rules of its peers. Older releases send none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Notice {
+    /// How many peers it knows.
+    pub peers: usize,
+    /// How many of them it reaches; 0 while it does not serve.
+    pub reached: usize,
+    /// Its [`Config::bytes_max`](crate::Config::bytes_max).
+    pub bytes_max: u64,
+    /// Digest of its list of voters.
+    pub voters: u64,
+    /// It knows all votes of its name on later steps than this (rule 41).
+    pub horizon: u64,
+}
+
+impl Engine {
+    /// Reports when the peers have to know something new about this node.
+    pub(crate) fn watch_notice(&mut self) {
+        let notice = Notice {
+            peers: self.peers.iter().count(),
+            reached: self.reached().filter(|_| self.in_service()).count(),
+            bytes_max: self.config.bytes_max,
+            voters: self.config.voters_digest(),
+            horizon: self.horizon(),
+        };
+        if self.notice.replace(notice) != Some(notice) {
+            self.event(Event::Notice(notice));
+        }
+    }
+
+    pub(crate) fn on_notices(&mut self, notices: Vec<(NodeName, Notice)>) {
+        self.notices = notices.into_iter().collect();
+        self.note_horizons();
+    }
+
+    /// Whether a peer has been heard lately on its own link. A link outlives a cut by some seconds, and `suspect`
+    /// changes with every late answer, so neither would do.
+    pub(crate) fn reaches(&self, peer: &Peer) -> bool {
+        peer.is_reachable() && self.now.mono < peer.heard_at + PAUSE
+    }
+
+    pub(crate) fn reached(&self) -> impl Iterator<Item = &Peer> {
+        self.peers.iter().filter(|peer| self.reaches(peer))
+    }
+
+    /// The size of the cluster as far as this node can tell, itself included.
+    pub(crate) fn cluster_size(&self) -> usize {
+        let linked = self.peers.iter().filter(|peer| peer.link).count();
+        let unmet = match self.seeds.silent {
+            0 => 0,
+            _ => self.seeds.nodes.max(linked + self.seeds.refused),
+        };
+        1 + self.peers.iter().count().max(unmet)
+    }
+
+    /// How many nodes may be running although this node believes nothing of the kind: dead members, silent seeds,
+    /// and members that only a peer remembers (rule 38).
+    pub(crate) fn count_absent(&self) -> usize {
+        let members = || self.peers.iter().filter(|peer| !peer.fenced);
+        let dead = members().filter(|peer| !peer.is_owed() && !peer.link);
+        let unlinked = members().filter(|peer| !peer.link).count();
+        let remembered = self.notices.values().map(|notice| notice.peers).max();
+        let unknown = remembered.unwrap_or(0);
+        let unknown = unknown.saturating_sub(self.peers.iter().count());
+        dead.count() + unknown.max(self.seeds.silent.saturating_sub(unlinked))
+    }
+
+    /// Reports when what this node reaches has changed.
+    pub(crate) fn watch_reachability(&mut self) {
+        let (reached, size) = (self.reached().count() + 1, self.cluster_size());
+        let connectivity = match reached {
+            _ if reached == size && self.seeds.silent == 0 => Connectivity::Complete,
+            1 => Connectivity::Isolated,
+            _ if 2 * reached > size => Connectivity::Majority,
+            _ => Connectivity::Minority,
+        };
+        let is_preferred_side = 2 * reached > size || (2 * reached == size && self.wins_tie());
+        let ready = |peer: &&Peer| peer.phase == Some(Phase::Ready);
+        let live = self.reached().filter(ready).map(|peer| &peer.member);
+        let mut live: Vec<Member> = live.chain([&self.config.me]).cloned().collect();
+        live.sort();
+        // A view has an odd number of members.
+        live.truncate(if live.len() < 3 { 1 } else { 3 });
+        let now = Reachability {
+            connectivity,
+            primary: is_preferred_side && !self.is_outranked(),
+            quorum: self.quorum(),
+            live,
+        };
+        if now != self.reachability {
+            self.reachability = now.clone();
+            self.event(Event::Reachability(now));
+        }
+    }
+
+    /// Of two halves, the one with more voters is preferred, and then the one with the first name. A node with silent
+    /// seeds does not know the names in the other half.
+    fn wins_tie(&self) -> bool {
+        let me = &self.config.me.node;
+        let is_here = |node: &NodeName| {
+            node == me || self.peers.get(node).is_some_and(|peer| self.reaches(peer))
+        };
+        let voters = &self.config.voters;
+        let here = voters.iter().filter(|node| is_here(node)).count();
+        let names = self.peers.iter().map(|peer| &peer.member.node);
+        let has_first = names.chain([me]).min().is_some_and(is_here);
+        self.seeds.silent == 0 && (2 * here, has_first) > (voters.len(), false)
+    }
+
+    /// Of two nodes that are cut off from each other and not from the rest, the one that reaches fewer nodes steps
+    /// back, and then the one with the later name. So the preferred nodes all reach each other.
+    fn is_outranked(&self) -> bool {
+        let own = self.reached().count();
+        let reached_by = |peer: &Peer| self.notices.get(&peer.member.node).map(|it| it.reached);
+        let outranks = |peer: &Peer| {
+            let is_first = peer.member.node < self.config.me.node;
+            peer.gossip == Gossip::Alive
+                && self.now.mono >= peer.heard_at + CUT_PAIR
+                && reached_by(peer).is_some_and(|reached| (reached, is_first) > (own, false))
+        };
+        self.reached().any(|peer| reached_by(peer) > Some(own)) && self.peers.iter().any(outranks)
+    }
+}

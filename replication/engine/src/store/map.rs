@@ -1,0 +1,526 @@
+//! The sessions and proxy-granting tickets of a node, in a concurrent map that request handlers read
+//! directly.
+//!
+//! Only the engine writes, and only by joining (rule 13), so a reader waits at most for the join of one
+//! entry. Readers get copies; no guard leaves this module. Service and proxy tickets are not here but in the
+//! engine, because nobody may use them without a claim.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::store::record::is_idle;
+use castor_proto::delta::{DestroyReason, Entry, Joined, ServiceKey, ServiceUse};
+use castor_proto::fields::{FieldError, Fields, KNOWN};
+use castor_proto::ids::{TicketTime, WallMs};
+use castor_proto::ticket::{SessionOwner, TicketBody, TicketKey, TicketKind};
+
+use crate::membership::upgrade::Upgrade;
+use crate::store::failures::Failures;
+use crate::store::record::{Outline, Record};
+use crate::store::sync::{AtomicI64, AtomicU64, Table};
+use crate::store::urls::Urls;
+use crate::store::user_index::UserIndex;
+
+/// One table for each shard.
+const SHARDS: usize = 256;
+
+/// Sizes of the store, which any thread can read.
+#[derive(Debug, Default)]
+pub struct Gauges {
+    kinds: [AtomicI64; TicketKind::ALL.len()],
+    held: [AtomicI64; TicketKind::ALL.len()],
+    bytes: AtomicI64,
+}
+
+impl Gauges {
+    /// Number of live tickets of a kind, without tombstones.
+    pub fn tickets(&self, kind: TicketKind) -> i64 {
+        self.kinds
+            .get(kind as usize)
+            .map_or(0, |count| count.load(Relaxed))
+    }
+
+    /// Number of entries of a kind, including tombstones and entries without a body. Service and proxy
+    /// tickets are not in the store.
+    pub fn held(&self, kind: TicketKind) -> i64 {
+        let held = self.held.get(kind as usize);
+        held.map_or(0, |count| count.load(Relaxed))
+    }
+
+    /// Estimated memory of everything in the store, in bytes.
+    pub fn bytes(&self) -> i64 {
+        self.bytes.load(Relaxed)
+    }
+
+    pub(crate) fn add(&self, kind: TicketKind, tickets: i64, bytes: i64) {
+        if let Some(count) = self.kinds.get(kind as usize) {
+            count.fetch_add(tickets, Relaxed);
+        }
+        self.bytes.fetch_add(bytes, Relaxed);
+    }
+
+    fn came(&self, kind: TicketKind, entries: i64) {
+        if let Some(count) = self.held.get(kind as usize) {
+            count.fetch_add(entries, Relaxed);
+        }
+    }
+}
+
+/// Whether a ticket can be used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Liveness {
+    /// It can.
+    Live,
+    /// It was not used for longer than its idle limit, as far as this node knows (rule 17).
+    Idle,
+    /// It has expired.
+    Expired,
+    /// Logged out, ended by an operator, or replaced.
+    Destroyed,
+    /// It has a field that must be understood and that this release does not know. Another node may know it.
+    Foreign,
+}
+
+/// A copy of what this node knows of one reusable ticket.
+#[derive(Debug, Clone)]
+pub struct Ticket {
+    /// The immutable body.
+    pub body: TicketBody,
+    /// Last use, in ticket time.
+    pub last_used: TicketTime,
+    /// Why it was destroyed, if it was.
+    pub destroyed: Option<DestroyReason>,
+    /// Whether this release knows every field that must be understood.
+    pub is_understood: bool,
+}
+
+impl Ticket {
+    /// Whether the ticket can be used at `now`. Does not look at its ancestors.
+    pub fn liveness(&self, now: TicketTime) -> Liveness {
+        if self.destroyed.is_some() {
+            Liveness::Destroyed
+        } else if self.body.hard_expiry <= now {
+            Liveness::Expired
+        } else if !self.is_understood {
+            Liveness::Foreign
+        } else if is_idle(self.body.idle_ms, self.last_used, now) {
+            Liveness::Idle
+        } else {
+            Liveness::Live
+        }
+    }
+}
+
+/// How a join changed an entry. The engine's indexes need this.
+pub(crate) struct Change {
+    pub(crate) joined: Joined,
+    pub(crate) inserted: bool,
+    /// The digest before (0 for a new entry) XOR the digest after.
+    pub(crate) digest_flip: u128,
+    pub(crate) hard_expiry: TicketTime,
+    /// The old end, if a body or tombstone has moved it.
+    pub(crate) moved_from: Option<TicketTime>,
+    pub(crate) old_digest: u128,
+    pub(crate) new_digest: u128,
+}
+
+/// The concurrent map.
+pub struct Store {
+    /// Boxed, because a table reserves more places than it uses.
+    shards: Vec<Table<Box<Record>>>,
+    urls: Urls,
+    digest_key: [u8; 32],
+    gauges: Gauges,
+    failures: Failures,
+    /// Ticket time minus the driver's monotonic time, milliseconds (rule 10).
+    clock_base: AtomicI64,
+    /// The difference between dates and ticket time, milliseconds.
+    dates: AtomicI64,
+    people: UserIndex,
+    /// How far the upgrade of the cluster has come.
+    upgrade: AtomicU64,
+    /// The numbers of the fields that this release understands.
+    fields: &'static [u16],
+}
+
+impl std::fmt::Debug for Store {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Store({} entries)", self.len())
+    }
+}
+
+impl Store {
+    /// An empty store.
+    pub fn new(digest_key: [u8; 32]) -> Self {
+        Self {
+            shards: (0..SHARDS).map(|_| Table::new()).collect(),
+            urls: Urls::default(),
+            digest_key,
+            gauges: Gauges::default(),
+            failures: Failures::default(),
+            clock_base: AtomicI64::new(0),
+            dates: AtomicI64::new(0),
+            people: UserIndex::new(),
+            upgrade: AtomicU64::new(0),
+            fields: KNOWN,
+        }
+    }
+
+    /// The same store in a release that understands these fields.
+    #[must_use]
+    pub fn with_fields(mut self, fields: &'static [u16]) -> Self {
+        self.fields = fields;
+        self
+    }
+
+    /// How far the upgrade of the cluster has come.
+    pub fn upgrade(&self) -> Upgrade {
+        let all = Upgrade::ALL.into_iter();
+        let mut all = all.filter(|upgrade| *upgrade as u64 == self.upgrade.load(Relaxed));
+        all.next().unwrap_or_default()
+    }
+
+    pub(crate) fn set_upgrade(&self, upgrade: Upgrade) {
+        self.upgrade.store(upgrade as u64, Relaxed);
+    }
+
+    /// Whether a ticket, cookie or form may have these fields now.
+    ///
+    /// # Errors
+    /// [`FieldError::TooEarly`] while an older release may have to read it, or [`FieldError::NotUnderstood`].
+    pub fn may_write(&self, fields: &Fields) -> Result<(), FieldError> {
+        if !fields.is_empty() && self.upgrade() == Upgrade::Open {
+            return Err(FieldError::TooEarly);
+        }
+        if !self.understands(fields) {
+            return Err(FieldError::NotUnderstood);
+        }
+        Ok(())
+    }
+
+    /// Whether this release knows every field that must be understood.
+    pub fn understands(&self, fields: &Fields) -> bool {
+        fields.are_understood(self.fields)
+    }
+
+    /// The sessions of a user that are not destroyed, sorted by their start and then by key, so that the order
+    /// is the same on every node. Includes idle sessions that are not deleted yet.
+    pub fn sessions_of(&self, principal: &str) -> Vec<TicketKey> {
+        self.sessions_named(principal, |owner| owner.principal == principal)
+    }
+
+    /// The same for the sessions that have this among their [aliases](SessionOwner::ALIASES).
+    pub fn sessions_with_alias(&self, alias: &str) -> Vec<TicketKey> {
+        self.sessions_named(alias, |owner| owner.aliases.contains(&alias))
+    }
+
+    fn sessions_named(
+        &self,
+        name: &str,
+        is_meant: impl Fn(&SessionOwner<'_>) -> bool,
+    ) -> Vec<TicketKey> {
+        let keys = self.people.sessions_like(name, usize::MAX);
+        let own = keys.into_iter().filter_map(|key| {
+            self.table(&key).read(&key, |record| {
+                let owner = SessionOwner::of(record.body()?)?;
+                is_meant(&owner).then_some((owner.created, key))
+            })?
+        });
+        let mut sessions: Vec<(TicketTime, TicketKey)> = own.collect();
+        sessions.sort_unstable();
+        sessions.into_iter().map(|(_, key)| key).collect()
+    }
+
+    /// Whether [`Store::sessions_of`] may return more than `most` sessions. Looks at no session, so it is fast;
+    /// "no" is certain, and "yes" nearly always right.
+    pub fn may_have_more_sessions(&self, principal: &str, most: usize) -> bool {
+        let some = most.saturating_add(1);
+        self.people.sessions_like(principal, some).len() > most
+    }
+
+    /// The keys of all entries of a shard, including tombstones, in any order.
+    pub fn keys_in(&self, shard: u8) -> Vec<TicketKey> {
+        let table = self.shards.get(usize::from(shard));
+        table.map_or_else(Vec::new, |table| table.all(|key, _| *key))
+    }
+
+    #[cfg(all(test, not(feature = "shuttle")))]
+    pub(crate) fn people(&self) -> &UserIndex {
+        &self.people
+    }
+
+    /// Number of entries, including tombstones.
+    pub fn len(&self) -> usize {
+        let held = TicketKind::ALL.map(|kind| self.gauges.held(kind));
+        usize::try_from(held.into_iter().sum::<i64>()).unwrap_or(0)
+    }
+
+    /// Whether the store has no entries.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The sizes of the store.
+    pub fn gauges(&self) -> &Gauges {
+        &self.gauges
+    }
+
+    /// Failed logins of the whole cluster (rule 25).
+    pub fn failures(&self) -> &Failures {
+        &self.failures
+    }
+
+    /// Ticket time at a monotonic time in microseconds.
+    pub fn ticket_time(&self, mono: u64) -> TicketTime {
+        let own = self.clock_base.load(Relaxed) + (mono / 1_000) as i64;
+        own.max(0) as u64
+    }
+
+    /// The date and time that users and services are told for a moment of ticket time.
+    pub fn date(&self, moment: TicketTime) -> WallMs {
+        moment.saturating_add_signed(self.dates.load(Relaxed))
+    }
+
+    pub(crate) fn set_dates(&self, ahead_ms: i64) {
+        self.dates.store(ahead_ms, Relaxed);
+    }
+
+    /// Ticket time minus monotonic time in this process; `None` before the first engine.
+    pub(crate) fn clock_base(&self) -> Option<i64> {
+        Some(self.clock_base.load(Relaxed)).filter(|base| *base != 0)
+    }
+
+    pub(crate) fn set_clock_base(&self, base: i64) {
+        self.clock_base.store(base, Relaxed);
+    }
+
+    fn table(&self, key: &TicketKey) -> &Table<Box<Record>> {
+        &self.shards[usize::from(key.shard())]
+    }
+
+    /// What this node knows about a ticket. `None` if it is unknown, or if only its tombstone is known.
+    pub fn find(&self, key: &TicketKey) -> Option<Ticket> {
+        let (body, last_used, destroyed) = self.table(key).read(key, |record| {
+            let body = Arc::clone(record.body()?);
+            Some((body, record.last_used(), record.destroyed()))
+        })??;
+        let body = TicketBody::decode(&body).ok()?;
+        Some(Ticket {
+            is_understood: self.understands(&body.fields),
+            body,
+            last_used,
+            destroyed,
+        })
+    }
+
+    /// Whether a ticket is known to be destroyed, with or without a body.
+    pub fn is_destroyed(&self, key: &TicketKey) -> bool {
+        let table = self.table(key);
+        table
+            .read(key, |record| record.destroyed().is_some())
+            .unwrap_or(false)
+    }
+
+    /// Whether the store has exactly this body.
+    pub(crate) fn is_body(&self, key: &TicketKey, bytes: &Arc<[u8]>) -> bool {
+        let table = self.table(key);
+        table
+            .read(key, |record| record.body() == Some(bytes))
+            .unwrap_or(false)
+    }
+
+    /// Whether the store has a body for this ticket.
+    pub fn has_body(&self, key: &TicketKey) -> bool {
+        let table = self.table(key);
+        table
+            .read(key, |record| record.body().is_some())
+            .unwrap_or(false)
+    }
+
+    /// The services visited in a session.
+    pub fn services(&self, key: &TicketKey) -> Vec<(ServiceKey, ServiceUse)> {
+        let table = self.table(key);
+        table
+            .read(key, |record| record.services(&self.urls))
+            .unwrap_or_default()
+    }
+
+    /// When a service was last visited in a session; 0 if never.
+    pub(crate) fn visited(&self, key: &TicketKey, service: ServiceKey) -> TicketTime {
+        let table = self.table(key);
+        table
+            .read(key, |record| record.visited(service, &self.urls))
+            .unwrap_or(0)
+    }
+
+    /// When a session last got a service or proxy ticket; 0 if never.
+    pub fn last_visit(&self, key: &TicketKey) -> TicketTime {
+        let table = self.table(key);
+        table.read(key, |record| record.last_visit()).unwrap_or(0)
+    }
+
+    /// A copy of the state of one ticket, without its services.
+    pub(crate) fn outline(&self, key: &TicketKey) -> Option<Outline> {
+        self.table(key).read(key, |record| record.outline())
+    }
+
+    /// A copy of the whole state of one ticket.
+    pub fn entry(&self, key: &TicketKey) -> Option<Entry> {
+        let table = self.table(key);
+        table.read(key, |record| record.entry(*key, &self.urls))
+    }
+
+    /// Calls `visit` with every live ticket of a kind until it returns false. Holds one lock at a time, for a
+    /// part of a shard, and none while `visit` runs. The order has no meaning.
+    pub fn visit(&self, kind: TicketKind, visit: &mut dyn FnMut(Entry) -> bool) {
+        self.visit_all(&mut |entry| {
+            let wanted = entry.kind == kind && entry.body.is_some();
+            !wanted || visit(entry)
+        });
+    }
+
+    /// Calls `visit` with every entry, including tombstones, until it returns false. Locks like
+    /// [`Store::visit`].
+    pub fn visit_all(&self, visit: &mut dyn FnMut(Entry) -> bool) {
+        for table in &self.shards {
+            let entries: Vec<Entry> = table.all(|key, record| record.entry(*key, &self.urls));
+            if !entries.into_iter().all(&mut *visit) {
+                return;
+            }
+        }
+    }
+
+    /// The keys of a shard with their ends and digests, sorted.
+    pub(crate) fn shard_keys(&self, shard: u8) -> Vec<(TicketKey, TicketTime, u128)> {
+        let Some(table) = self.shards.get(usize::from(shard)) else {
+            return Vec::new();
+        };
+        let mut keys = table.all(|key, record| (*key, record.hard_expiry(), record.digest()));
+        keys.sort_unstable();
+        keys
+    }
+
+    /// Joins a change. This is the only way to change the store. To find out whether this change has
+    /// destroyed or decided a ticket, read the result; never look before.
+    pub(crate) fn join(&self, delta: &Entry) -> Change {
+        let fresh = || Box::new(Record::new(delta.kind, delta.hard_expiry));
+        self.table(&delta.key)
+            .change(delta.key, fresh, |record, inserted| {
+                self.join_into(record, inserted, delta)
+            })
+    }
+
+    fn join_into(&self, record: &mut Record, inserted: bool, delta: &Entry) -> Change {
+        let (weight, counted) = if inserted { (0, 0) } else { weigh(record) };
+        let old_kind = record.kind();
+        let (old_expiry, old_digest) = (record.hard_expiry(), record.digest());
+        let (joined, urls) = record.join(delta, inserted, &self.urls, &self.digest_key);
+        let (new_weight, new_counted) = weigh(record);
+        let kind = record.kind();
+        if inserted {
+            self.gauges.came(kind, 1);
+        } else if kind != old_kind {
+            self.gauges.came(old_kind, -1);
+            self.gauges.came(kind, 1);
+        }
+        // The entry no longer counts as its old kind.
+        self.gauges.add(old_kind, -counted, -weight);
+        self.gauges.add(kind, new_counted, new_weight + urls);
+        self.index_user(&delta.key, record, new_counted - counted);
+        let (hard_expiry, new_digest) = (record.hard_expiry(), record.digest());
+        Change {
+            joined,
+            inserted,
+            digest_flip: old_digest ^ new_digest,
+            hard_expiry,
+            moved_from: (!inserted && old_expiry != hard_expiry).then_some(old_expiry),
+            old_digest,
+            new_digest,
+        }
+    }
+
+    /// Updates the index of users: a session has started (1) or ended (-1).
+    fn index_user(&self, key: &TicketKey, record: &Record, change: i64) {
+        if record.kind() != TicketKind::Tgt || change == 0 {
+            return;
+        }
+        if let Some(body) = record.body() {
+            let bytes = self.people.change(*key, body, change > 0);
+            self.gauges.add(record.kind(), 0, bytes);
+        }
+    }
+
+    /// How many URLs are stored once for all sessions, and their estimated bytes.
+    pub fn shared_urls(&self) -> (usize, i64) {
+        self.urls.read(|known| known.held())
+    }
+
+    /// The sum of the estimated memory of all entries, which [`Gauges::bytes`] must equal. For tests.
+    #[doc(hidden)]
+    pub fn recount_bytes(&self) -> i64 {
+        let tables = self.shards.iter();
+        let tables = tables.flat_map(|table| table.all(|_, record| record.bytes()));
+        let urls = self.urls.read(|known| known.recount_bytes());
+        tables.sum::<i64>() + urls + self.people.recount_bytes()
+    }
+
+    /// Removes a ticket without telling the engine, as a defect of memory or of this program would. For tests
+    /// that must find it.
+    #[doc(hidden)]
+    pub fn lose(&self, key: &TicketKey) -> bool {
+        self.remove_if(key, |_| true).is_some()
+    }
+
+    /// Deletes an entry if `over` accepts its present state. Returns its end and digest.
+    pub(crate) fn remove_if(
+        &self,
+        key: &TicketKey,
+        over: impl FnOnce(&Outline) -> bool,
+    ) -> Option<(TicketTime, u128)> {
+        let table = self.table(key);
+        let record = table.remove_if(key, |record| over(&record.outline()))?;
+        self.gauges.came(record.kind(), -1);
+        let (weight, counted) = weigh(&record);
+        let urls = record.give_back(&self.urls);
+        self.gauges.add(record.kind(), -counted, -weight - urls);
+        self.index_user(key, &record, -counted);
+        Some((record.hard_expiry(), record.digest()))
+    }
+
+    pub(crate) fn ended_by_ancestor(&self, ancestors: &[TicketKey]) -> bool {
+        // Rule 14: this is computed from the ancestors. Nobody needs to know the tickets of a session.
+        ancestors.iter().any(|key| self.is_destroyed(key))
+    }
+
+    pub(crate) fn missing_ancestor(&self, body: &TicketBody) -> Option<TicketKey> {
+        let unknown = |key: &&TicketKey| !self.has_body(key) && !self.is_destroyed(key);
+        body.ancestors.iter().find(unknown).copied()
+    }
+
+    /// The entries for the first of some keys, as many as fit into a message, and how many keys they cover
+    /// (at least one). A key whose entry was deleted meanwhile is covered without an entry.
+    pub(crate) fn entries_within(
+        &self,
+        keys: &[TicketKey],
+        count: usize,
+        bytes: usize,
+    ) -> (Vec<Entry>, usize) {
+        let mut entries = Vec::new();
+        let mut weight = 0;
+        for (covered, key) in keys.iter().enumerate() {
+            if weight > bytes || entries.len() >= count {
+                return (entries, covered);
+            }
+            if let Some(entry) = self.entry(key) {
+                weight += entry.weight();
+                entries.push(entry);
+            }
+        }
+        (entries, keys.len())
+    }
+}
+
+/// The estimated bytes of an entry, and 1 if it is a live ticket.
+fn weigh(record: &Record) -> (i64, i64) {
+    (record.bytes(), i64::from(record.is_live()))
+}

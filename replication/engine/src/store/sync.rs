@@ -1,0 +1,168 @@
+//! Everything that threads share, in one place, so that tests can replace it by a checker of schedules.
+//!
+//! In the product a [`Table`] is a `DashMap`, and the atomics are those of the standard library. With the
+//! feature `shuttle`, which only `races.rs` uses, both are shuttle's, and the thread may switch at every
+//! access. Guarantees: each method of a table is atomic for its entry. No guard leaves this file, so nobody can
+//! decide about an entry in two steps by mistake.
+
+#[cfg(not(feature = "shuttle"))]
+pub(crate) use std::sync::atomic::{AtomicI64, AtomicU64};
+
+#[cfg(feature = "shuttle")]
+pub(crate) use shuttle::sync::atomic::{AtomicI64, AtomicU64};
+
+#[cfg(not(feature = "shuttle"))]
+pub(crate) use product::{Lock, Table};
+
+#[cfg(feature = "shuttle")]
+pub(crate) use checked::{Lock, Table};
+
+#[cfg(not(feature = "shuttle"))]
+mod product {
+    use std::hash::BuildHasherDefault;
+    use std::sync::{PoisonError, RwLock};
+
+    use castor_proto::ticket::TicketKey;
+    use dashmap::{DashMap, Entry};
+
+    use crate::store::keymap::KeyHasher;
+
+    /// Number of locks for each table. With 1,000,000 entries a search holds one lock for about 1,000 of
+    /// them.
+    const LOCKS: usize = 4;
+
+    /// Entries by ticket. Any thread can read and change them.
+    pub(crate) struct Table<V>(DashMap<TicketKey, V, BuildHasherDefault<KeyHasher>>);
+
+    impl<V> Table<V> {
+        pub(crate) fn new() -> Self {
+            Self(DashMap::with_hasher_and_shard_amount(
+                BuildHasherDefault::default(),
+                LOCKS,
+            ))
+        }
+
+        /// Calls `look` with an entry.
+        pub(crate) fn read<R>(&self, key: &TicketKey, look: impl FnOnce(&V) -> R) -> Option<R> {
+            self.0.get(key).map(|value| look(&value))
+        }
+
+        /// Changes an entry. If there is none, `fresh` makes it first, and `change` is told so.
+        pub(crate) fn change<R>(
+            &self,
+            key: TicketKey,
+            fresh: impl FnOnce() -> V,
+            change: impl FnOnce(&mut V, bool) -> R,
+        ) -> R {
+            let (mut slot, inserted) = match self.0.entry(key) {
+                Entry::Occupied(slot) => (slot.into_ref(), false),
+                Entry::Vacant(slot) => (slot.insert(fresh()), true),
+            };
+            change(slot.value_mut(), inserted)
+        }
+
+        /// Removes an entry if `right` accepts its present state.
+        pub(crate) fn remove_if(
+            &self,
+            key: &TicketKey,
+            right: impl FnOnce(&V) -> bool,
+        ) -> Option<V> {
+            self.0
+                .remove_if(key, |_, value| right(value))
+                .map(|(_, value)| value)
+        }
+
+        /// Calls `look` with every entry. Each entry is consistent, but they may be of different moments.
+        pub(crate) fn all<R>(&self, look: impl Fn(&TicketKey, &V) -> R) -> Vec<R> {
+            let both = self.0.iter();
+            both.map(|both| look(both.key(), both.value())).collect()
+        }
+    }
+
+    /// One value that any thread can read and change.
+    #[derive(Default)]
+    pub(crate) struct Lock<V>(RwLock<V>);
+
+    impl<V> Lock<V> {
+        pub(crate) fn read<R>(&self, look: impl FnOnce(&V) -> R) -> R {
+            look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        }
+
+        pub(crate) fn write<R>(&self, change: impl FnOnce(&mut V) -> R) -> R {
+            change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
+        }
+    }
+}
+
+#[cfg(feature = "shuttle")]
+mod checked {
+    use std::collections::BTreeMap;
+
+    use castor_proto::ticket::TicketKey;
+    use shuttle::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+
+    /// Like the table of the product, with shuttle's lock around each access.
+    pub(crate) struct Table<V>(Mutex<BTreeMap<TicketKey, V>>);
+
+    impl<V> Table<V> {
+        pub(crate) fn new() -> Self {
+            Self(Mutex::new(BTreeMap::new()))
+        }
+
+        fn lock(&self) -> MutexGuard<'_, BTreeMap<TicketKey, V>> {
+            self.0
+                .lock()
+                .unwrap_or_else(|poisoned| poisoned.into_inner())
+        }
+
+        pub(crate) fn read<R>(&self, key: &TicketKey, look: impl FnOnce(&V) -> R) -> Option<R> {
+            self.lock().get(key).map(look)
+        }
+
+        pub(crate) fn change<R>(
+            &self,
+            key: TicketKey,
+            fresh: impl FnOnce() -> V,
+            change: impl FnOnce(&mut V, bool) -> R,
+        ) -> R {
+            let mut entries = self.lock();
+            let inserted = !entries.contains_key(&key);
+            change(entries.entry(key).or_insert_with(fresh), inserted)
+        }
+
+        pub(crate) fn remove_if(
+            &self,
+            key: &TicketKey,
+            right: impl FnOnce(&V) -> bool,
+        ) -> Option<V> {
+            let mut entries = self.lock();
+            entries
+                .get(key)
+                .is_some_and(right)
+                .then(|| entries.remove(key))
+                .flatten()
+        }
+
+        pub(crate) fn all<R>(&self, look: impl Fn(&TicketKey, &V) -> R) -> Vec<R> {
+            let entries = self.lock();
+            entries
+                .iter()
+                .map(|(key, value)| look(key, value))
+                .collect()
+        }
+    }
+
+    /// Like that of the product.
+    #[derive(Default)]
+    pub(crate) struct Lock<V>(RwLock<V>);
+
+    impl<V> Lock<V> {
+        pub(crate) fn read<R>(&self, look: impl FnOnce(&V) -> R) -> R {
+            look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        }
+
+        pub(crate) fn write<R>(&self, change: impl FnOnce(&mut V) -> R) -> R {
+            change(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
+        }
+    }
+}

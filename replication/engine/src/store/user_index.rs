@@ -1,0 +1,209 @@
+//! An index of the sessions of each user, so that nobody has to walk the store for them.
+//!
+//! Only the engine writes to it, for each session that starts or ends, so it has exactly the live sessions of
+//! the store. A user is a short digest here, to keep the index small: now and then two users share one,
+//! so [`crate::Store::sessions_of`] compares the names. The aliases of a session are in the index as further users.
+
+use std::collections::BTreeSet;
+
+use castor_proto::ticket::{SessionOwner, TicketKey};
+
+use crate::store::sync::Lock;
+
+/// One set for each value of a byte, each behind its own lock.
+const SETS: usize = 256;
+
+/// With 6 bytes for the user, a node of the set fills an allocation of 256 bytes exactly.
+const USER: usize = 6;
+const KEY: usize = 16;
+
+/// What a session adds to the index, in bytes, as measured.
+const SESSION_BYTES: i64 = 38;
+
+/// The user and the key of the session.
+type IndexEntry = [u8; USER + KEY];
+
+pub(crate) struct UserIndex {
+    sets: Vec<Lock<BTreeSet<IndexEntry>>>,
+}
+
+impl UserIndex {
+    pub(crate) fn new() -> Self {
+        Self {
+            sets: (0..SETS).map(|_| Lock::default()).collect(),
+        }
+    }
+
+    /// A session with this body has started or ended. Returns by how many bytes the index grew.
+    pub(crate) fn change(&self, session: TicketKey, body: &[u8], came: bool) -> i64 {
+        let Some(owner) = SessionOwner::of(body) else {
+            return 0;
+        };
+        let change = |name: &str| {
+            let (set, person) = self.find(name);
+            let place = place(person, session.0);
+            set.write(|places| match came {
+                true if places.insert(place) => SESSION_BYTES,
+                false if places.remove(&place) => -SESSION_BYTES,
+                _ => 0,
+            })
+        };
+        change(owner.principal) + owner.aliases.into_iter().map(change).sum::<i64>()
+    }
+
+    /// The sessions of everybody with the digest of this user, at most `most`.
+    pub(crate) fn sessions_like(&self, principal: &str, most: usize) -> Vec<TicketKey> {
+        let (set, person) = self.find(principal);
+        let all = place(person, [0; KEY])..=place(person, [u8::MAX; KEY]);
+        set.read(|places| {
+            let keys = places.range(all).take(most).filter_map(|place| {
+                let (_, key) = place.split_last_chunk()?;
+                Some(TicketKey(*key))
+            });
+            keys.collect()
+        })
+    }
+
+    /// Estimated bytes, counted anew.
+    pub(crate) fn recount_bytes(&self) -> i64 {
+        let places = self.sets.iter().map(|set| set.read(BTreeSet::len));
+        places.sum::<usize>() as i64 * SESSION_BYTES
+    }
+
+    fn find(&self, principal: &str) -> (&Lock<BTreeSet<IndexEntry>>, [u8; USER]) {
+        let [set, a, b, c, d, e, f, ..] = *blake3::hash(principal.as_bytes()).as_bytes();
+        (&self.sets[usize::from(set)], [a, b, c, d, e, f])
+    }
+}
+
+fn place(person: [u8; USER], key: [u8; KEY]) -> IndexEntry {
+    let mut place = [0; USER + KEY];
+    place[..USER].copy_from_slice(&person);
+    place[USER..].copy_from_slice(&key);
+    place
+}
+
+#[cfg(all(test, not(feature = "shuttle")))]
+mod tests {
+    use castor_proto::delta::{DestroyReason, Entry};
+    use castor_proto::ids::{NodeName, TicketTime};
+    use castor_proto::ticket::{
+        IdKeys, IdParts, Payload, Principal, Tgt, TicketBody, TicketId, TicketKind,
+    };
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::store::map::Store;
+
+    fn entry(number: u64, who: u8, created: TicketTime) -> Entry {
+        let node = NodeName::parse("n1").unwrap();
+        let keys = IdKeys {
+            check: &[1; 32],
+            tag: &[2; 32],
+        };
+        let parts = IdParts {
+            kind: TicketKind::Tgt,
+            sequence: number,
+            random: &"a".repeat(27),
+            nodes: &[&node],
+        };
+        let body = TicketBody {
+            id: TicketId::build(&parts, &keys),
+            created,
+            hard_expiry: created + 1_000_000,
+            idle_ms: 0,
+            ancestors: Vec::new(),
+            view: Vec::new(),
+            key_id: 1,
+            payload: Payload::Tgt(Tgt {
+                principal: Principal {
+                    id: format!("person{who}"),
+                    attributes: vec![(
+                        SessionOwner::ALIASES.to_owned(),
+                        vec![format!("alias{who}")],
+                    )],
+                },
+                authenticated_at: created,
+                handler: "test".into(),
+                remember_me: false,
+                client_address: "192.0.2.1".into(),
+            }),
+            fields: Default::default(),
+        };
+        let mut entry = Entry::bottom(body.key(), TicketKind::Tgt, body.hard_expiry);
+        entry.body = Some(body.encode().into());
+        entry
+    }
+
+    /// What a search of the whole store would find.
+    fn searched(store: &Store, who: u8) -> Vec<TicketKey> {
+        let mut found = Vec::new();
+        store.visit(TicketKind::Tgt, &mut |entry| {
+            let body = TicketBody::decode(entry.body.as_ref().unwrap()).unwrap();
+            let Payload::Tgt(tgt) = body.payload else {
+                return true;
+            };
+            if entry.destroyed.is_none() && tgt.principal.id == format!("person{who}") {
+                found.push((body.created, entry.key));
+            }
+            true
+        });
+        found.sort_unstable();
+        found.into_iter().map(|(_, key)| key).collect()
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn the_index_says_what_a_search_says(
+            steps in prop::collection::vec((0u64..12, 0u8..3, 0u8..4), 0..60)
+        ) {
+            let store = Store::new([3; 32]);
+            for (number, step, after) in steps {
+                // Three users, and several sessions that started at the same moment.
+                let whole = entry(number, (number % 3) as u8, 1_000 + number / 4);
+                match step {
+                    0 => drop(store.join(&whole)),
+                    1 => {
+                        let mut end = Entry::bottom(whole.key, whole.kind, whole.hard_expiry);
+                        end.destroyed = Some(DestroyReason::Logout);
+                        store.join(&end);
+                    }
+                    _ => drop(store.remove_if(&whole.key, |_| after > 1)),
+                }
+                for who in 0..3 {
+                    let name = format!("person{who}");
+                    let sessions = store.sessions_of(&name);
+                    for most in 0..13 {
+                        let more = store.may_have_more_sessions(&name, most);
+                        prop_assert_eq!(more, sessions.len() > most);
+                    }
+                    let alias = format!("alias{who}");
+                    prop_assert_eq!(&store.sessions_with_alias(&alias), &sessions);
+                    prop_assert!(store.sessions_of(&alias).is_empty());
+                    prop_assert!(store.sessions_with_alias(&name).is_empty());
+                    prop_assert_eq!(sessions, searched(&store, who));
+                }
+            }
+            for number in 0..12 {
+                store.remove_if(&entry(number, (number % 3) as u8, 1_000 + number / 4).key, |_| true);
+            }
+            prop_assert_eq!(store.gauges().bytes(), 0, "what was counted is given back");
+        }
+    }
+
+    #[test]
+    fn people_with_one_digest_have_only_their_own_sessions() {
+        let store = Store::new([3; 32]);
+        let (ada, bob) = (entry(1, 0, 1_000), entry(2, 1, 1_000));
+        store.join(&ada);
+        store.join(&bob);
+        // Puts the session of the one beside that of the other, as equal digests would.
+        let (set, person) = store.people().find("person0");
+        set.write(|places| places.insert(place(person, bob.key.0)));
+        assert_eq!(store.people().sessions_like("person0", 9).len(), 2);
+        assert_eq!(store.sessions_of("person0"), [ada.key]);
+        assert_eq!(store.sessions_of("person1"), [bob.key]);
+    }
+}

@@ -1,0 +1,283 @@
+//! This node's own stream of changes, and the commands that wait for its acknowledgement (rules 15, 16 and
+//! 18).
+//!
+//! There is one sequence for the whole incarnation. A ring has the latest changes, for peers that resume.
+//! Each peer has a cursor. At most one batch is in flight to a peer. If there is none, a change is sent at
+//! once; otherwise it goes into the next batch.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use castor_proto::delta::Entry;
+use castor_proto::ids::{Member, TicketTime};
+
+use crate::config::Micros;
+
+struct Slot {
+    entry: Arc<Entry>,
+    made: Micros,
+    /// Size of the stream up to the end of this change, in bytes.
+    end: u64,
+}
+
+/// The ring with the latest changes.
+pub(crate) struct Stream {
+    ring: VecDeque<Slot>,
+    /// Sequence of the first change in the ring.
+    first: u64,
+    ring_max: usize,
+    /// Size of the changes that the ring has dropped, in bytes.
+    dropped: u64,
+    /// Ticket time of the latest change.
+    head_at: TicketTime,
+    /// Highest sequence of a change that is more than the use of a session.
+    pressing: u64,
+    waits: BTreeMap<u64, Vec<Wait>>,
+}
+
+/// A command that waits until some peers have acknowledged.
+pub(crate) struct Wait {
+    pub(crate) op: u64,
+    pub(crate) missing: Vec<Member>,
+    /// How many peers went away while the command waited for them.
+    pub(crate) lost: usize,
+}
+
+/// How far a peer has come in this node's stream.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Cursor {
+    /// It has subscribed, and the present link can carry the stream.
+    pub(crate) subscribed: bool,
+    /// It has subscribed at least once. If only this side has lost the link, it still listens.
+    pub(crate) ever: bool,
+    /// Its acknowledgements do not cover changes up to this one.
+    pub(crate) start: u64,
+    /// Next sequence to send.
+    pub(crate) next: u64,
+    /// Highest sequence that it has acknowledged, with all before it.
+    pub(crate) acked: u64,
+    /// Ticket time of that acknowledgement; 0 if there was none.
+    pub(crate) acked_at: TicketTime,
+    /// Last sequence of the batch in flight; 0 for none.
+    pub(crate) in_flight: u64,
+    /// When that batch was sent.
+    pub(crate) sent_at: Micros,
+    /// Pause before the batch is sent again.
+    pub(crate) resend: Micros,
+    /// When the oldest change was made that it lacks, even if the ring has dropped that change.
+    pub(crate) lag_since: Option<Micros>,
+    /// Changes that its stream has skipped, until a comparison has brought them.
+    pub(crate) gap: Option<Gap>,
+    /// Number of gaps so far.
+    pub(crate) gaps: u64,
+}
+
+/// Changes that a peer lacks and that the ring has dropped.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Gap {
+    /// When the oldest of them was made.
+    pub(crate) since: Micros,
+    /// Number of this gap. A comparison that started before it does not close it.
+    pub(crate) number: u64,
+    /// The peer has nothing of this stream. If it bootstraps, it gets old changes also from others.
+    pub(crate) whole: bool,
+}
+
+impl Stream {
+    pub(crate) fn new(ring_max: usize) -> Self {
+        Self {
+            ring: VecDeque::new(),
+            first: 1,
+            ring_max,
+            dropped: 0,
+            head_at: 0,
+            pressing: 0,
+            waits: BTreeMap::new(),
+        }
+    }
+
+    /// Highest sequence so far; 0 if there is none.
+    pub(crate) fn head(&self) -> u64 {
+        self.first + self.ring.len() as u64 - 1
+    }
+
+    /// Lowest sequence that is still in the ring.
+    pub(crate) fn tail(&self) -> u64 {
+        self.first
+    }
+
+    /// When the latest change was made; 0 if there was none.
+    pub(crate) fn head_at(&self) -> TicketTime {
+        self.head_at
+    }
+
+    /// The latest change is more than a use that other nodes know of, so it must not gather for long.
+    pub(crate) fn press(&mut self) {
+        self.pressing = self.head();
+    }
+
+    /// If all changes from `next` on are uses, returns since when the first of them waits.
+    pub(crate) fn only_uses(&self, next: u64) -> Option<Micros> {
+        self.made(next).filter(|_| self.pressing < next)
+    }
+
+    pub(crate) fn push(&mut self, entry: Entry, now: Micros, ticket_time: TicketTime) -> u64 {
+        self.head_at = ticket_time;
+        self.ring.push_back(Slot {
+            end: self.end() + entry.weight() as u64,
+            entry: Arc::new(entry),
+            made: now,
+        });
+        if self.ring.len() > self.ring_max {
+            if let Some(oldest) = self.ring.pop_front() {
+                self.dropped = oldest.end;
+            }
+            self.first += 1;
+        }
+        self.head()
+    }
+
+    /// Size of the whole stream so far, in bytes.
+    fn end(&self) -> u64 {
+        self.ring.back().map_or(self.dropped, |slot| slot.end)
+    }
+
+    fn slot(&self, seq: u64) -> Option<&Slot> {
+        let at = usize::try_from(seq.checked_sub(self.first)?).ok()?;
+        self.ring.get(at)
+    }
+
+    /// Whether the changes from `next` on are more than fit into one batch.
+    pub(crate) fn fills_a_batch(&self, next: u64, count: usize, bytes: usize) -> bool {
+        let many = self.head().saturating_sub(next) >= count as u64;
+        let before = next.checked_sub(1).and_then(|seq| self.slot(seq));
+        let before = before.map_or(self.dropped, |slot| slot.end);
+        many || self.end() - before > bytes as u64
+    }
+
+    /// When this change was made; `None` if the ring has dropped it.
+    pub(crate) fn made(&self, seq: u64) -> Option<Micros> {
+        self.slot(seq).map(|slot| slot.made)
+    }
+
+    /// Ages of the changes after `acked` up to `applied`, if the ring still has them.
+    pub(crate) fn ages(&self, acked: u64, applied: u64, now: Micros) -> Vec<Micros> {
+        let seqs = (acked + 1).max(self.first)..=applied;
+        let made = seqs.filter_map(|seq| self.made(seq));
+        made.map(|made| now.saturating_sub(made)).collect()
+    }
+
+    /// The changes from `next` on that fit into a batch; at least one, if there is any.
+    pub(crate) fn batch(&self, next: u64, count: usize, bytes: usize) -> Arc<[Entry]> {
+        let Some(skip) = next
+            .checked_sub(self.first)
+            .and_then(|s| usize::try_from(s).ok())
+        else {
+            return Arc::default();
+        };
+        let mut weight = 0;
+        let mut batch = Vec::new();
+        for slot in self.ring.iter().skip(skip).take(count) {
+            weight += slot.entry.weight();
+            if weight > bytes && !batch.is_empty() {
+                break;
+            }
+            batch.push(Entry::clone(&slot.entry));
+        }
+        batch.into()
+    }
+
+    /// The oldest sequence for which a command still waits for this peer.
+    pub(crate) fn oldest_awaited(&self, peer: &Member) -> Option<u64> {
+        let misses = |wait: &Wait| wait.missing.contains(peer);
+        let awaited = |(_, waits): &(&u64, &Vec<Wait>)| waits.iter().any(misses);
+        self.waits.iter().find(awaited).map(|(seq, _)| *seq)
+    }
+
+    /// Whether a command waits for a change from `seq` on.
+    pub(crate) fn is_awaited(&self, seq: u64) -> bool {
+        self.waits
+            .last_key_value()
+            .is_some_and(|(last, _)| *last >= seq)
+    }
+
+    pub(crate) fn wait(&mut self, seq: u64, wait: Wait) {
+        self.waits.entry(seq).or_default().push(wait);
+    }
+
+    /// A peer has everything after `start` up to `seq`. Returns the commands that now wait for no other peer,
+    /// each with the number of peers that were lost meanwhile.
+    pub(crate) fn acknowledged(
+        &mut self,
+        by: &Member,
+        (start, seq): (u64, u64),
+        is_lost: bool,
+    ) -> Vec<(u64, usize)> {
+        let mut done = Vec::new();
+        let mut empty = Vec::new();
+        if start >= seq {
+            return done;
+        }
+        for (at, waits) in self.waits.range_mut(start + 1..=seq) {
+            waits.retain_mut(|wait| {
+                let before = wait.missing.len();
+                wait.missing.retain(|member| member != by);
+                wait.lost += usize::from(is_lost && wait.missing.len() < before);
+                if wait.missing.is_empty() {
+                    done.push((wait.op, wait.lost));
+                }
+                !wait.missing.is_empty()
+            });
+            if waits.is_empty() {
+                empty.push(*at);
+            }
+        }
+        for at in empty {
+            self.waits.remove(&at);
+        }
+        done
+    }
+
+    /// Ends a wait. Returns the peers that have not acknowledged, and how many were lost.
+    pub(crate) fn give_up(&mut self, seq: u64, op: u64) -> (Vec<Member>, usize) {
+        let Some(waits) = self.waits.get_mut(&seq) else {
+            return (Vec::new(), 0);
+        };
+        let Some(at) = waits.iter().position(|wait| wait.op == op) else {
+            return (Vec::new(), 0);
+        };
+        let wait = waits.swap_remove(at);
+        if waits.is_empty() {
+            self.waits.remove(&seq);
+        }
+        (wait.missing, wait.lost)
+    }
+}
+
+impl Cursor {
+    /// Skips changes that the peer has not acknowledged. Its lag stays as it is: the gap keeps it, because
+    /// the place in the stream no longer shows it.
+    pub(crate) fn pass_over(&mut self, stream: &Stream, whole: bool) {
+        let oldest = self.lag_since.or_else(|| stream.made(stream.tail()));
+        let earlier = self.gap.map(|gap| gap.since);
+        if let Some(since) = [oldest, earlier].into_iter().flatten().min() {
+            self.gaps += 1;
+            self.gap = Some(Gap {
+                since,
+                number: self.gaps,
+                whole,
+            });
+        }
+    }
+
+    /// Updates the start of the lag after a new change or an acknowledgement.
+    pub(crate) fn refresh_lag(&mut self, stream: &Stream) {
+        if self.acked >= stream.head() {
+            self.lag_since = None;
+        } else if let Some(made) = stream.made(self.acked + 1) {
+            self.lag_since = Some(made);
+        } else if self.lag_since.is_none() {
+            self.lag_since = stream.made(stream.tail());
+        }
+    }
+}

@@ -1,0 +1,425 @@
+//! The streams of changes between this node and its peers (rule 18): subscribing, sending, acknowledging.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use castor_proto::delta::{Entry, ServiceKey, ServiceUse};
+use castor_proto::ids::{Member, NodeName};
+use castor_proto::message::PeerMessage;
+use castor_proto::ticket::TicketKey;
+use castor_proto::version::WireVersion;
+
+use crate::membership::peers::Peer;
+use crate::status::is_bootstrapping;
+use crate::timers::Timer;
+use crate::{Engine, Event, MS, Output, Violation, stats};
+
+/// Longest pause before an unacknowledged batch is sent again.
+const RESEND_MAX: u64 = 2_000 * MS;
+
+/// Pause before an unanswered subscription is repeated.
+const SUBSCRIBE_AGAIN: u64 = 500 * MS;
+
+type Visited = Vec<(TicketKey, Vec<(ServiceKey, ServiceUse)>)>;
+
+impl Engine {
+    // ---- receiving another node's stream ------------------------------------------------------
+
+    pub(crate) fn subscribe(&mut self, origin: &Member) {
+        let nonce = self.random.u64() | 1;
+        let mono = self.now.mono;
+        let Some(peer) = self.peers.exact_mut(origin) else {
+            return;
+        };
+        peer.inbound.nonce = nonce;
+        peer.inbound.asked_at = mono;
+        let have = peer.inbound.applied;
+        self.send(origin, PeerMessage::Subscribe { nonce, have });
+    }
+
+    pub(crate) fn resubscribe(&mut self, origin: &Member) {
+        let overdue = self.now.mono.saturating_sub(SUBSCRIBE_AGAIN);
+        let waits = self.peers.exact(origin).is_some_and(|peer| {
+            peer.link && !peer.inbound.started && peer.inbound.asked_at < overdue
+        });
+        if waits {
+            self.subscribe(origin);
+        }
+    }
+
+    pub(crate) fn on_stream_start(&mut self, from: &Member, nonce: u64, next: u64, head: u64) {
+        let ticket_time = self.ticket_time();
+        let Some(peer) = self.peers.exact_mut(from) else {
+            return;
+        };
+        let inbound = &mut peer.inbound;
+        let unasked = nonce == 0 && inbound.started;
+        if !unasked && (nonce == 0 || inbound.nonce != nonce) {
+            return;
+        }
+        if head < inbound.applied {
+            // An answer that nobody asked for may be old. But if the answer to this very question reports
+            // less than was already sent, the memory of the peer went back.
+            if !unasked {
+                self.report_violation(from, Violation::Backwards);
+                self.fence(from, Violation::Backwards);
+            }
+            return;
+        }
+        // A peer that is new here also holds tickets that are not in its own stream.
+        let passes = next > inbound.applied + 1;
+        let gap = passes || (inbound.applied == 0 && !unasked);
+        inbound.gaps += u64::from(passes);
+        inbound.reach(next.saturating_sub(1), ticket_time);
+        inbound.head = inbound.head.max(head);
+        if !unasked {
+            inbound.nonce = 0;
+            inbound.started = true;
+            inbound.start = next.saturating_sub(1);
+            inbound.past = head;
+        }
+        if passes {
+            self.on_stream_gap();
+        }
+        if gap {
+            self.repair_with(from);
+        } else {
+            self.repair_if_due(from);
+        }
+        self.recheck_bootstrap();
+    }
+
+    pub(crate) fn on_deltas(&mut self, from: &Member, first: u64, head: u64, entries: &[Entry]) {
+        let Some(peer) = self.peers.exact_mut(from) else {
+            return;
+        };
+        if !peer.inbound.started {
+            return;
+        }
+        let applied = peer.inbound.applied;
+        if first + entries.len() as u64 > head + 1 {
+            return self.report_violation(from, Violation::BeyondHead);
+        }
+        peer.inbound.head = peer.inbound.head.max(head);
+        if first > applied + 1 {
+            self.on_missing_deltas(from);
+        }
+        let mut visited = Visited::new();
+        if first <= applied + 1 {
+            let known = usize::try_from(applied + 1 - first).unwrap_or(usize::MAX);
+            let news = entries.get(known..).unwrap_or_default();
+            let taken = self.apply_batch(from, first + known as u64, news, &mut visited);
+            let ticket_time = self.ticket_time();
+            if let Some(peer) = self.peers.exact_mut(from) {
+                peer.inbound
+                    .reach(first + (known as u64 + taken) - 1, ticket_time);
+            }
+        }
+        let applied = self
+            .peers
+            .exact(from)
+            .map_or(applied, |peer| peer.inbound.applied);
+        self.send(
+            from,
+            PeerMessage::DeltasAck {
+                applied,
+                services: visited,
+            },
+        );
+    }
+
+    /// The peer sends changes beyond the next one, without having reported a gap: it was subscribed to twice,
+    /// or the report is late. This node cannot apply them, so it says again where it stands. Until the answer
+    /// arrives it applies nothing, as after a break. Otherwise changes that overtake the answer would look
+    /// like a memory that went back.
+    fn on_missing_deltas(&mut self, origin: &Member) {
+        let overdue = self.now.mono.saturating_sub(SUBSCRIBE_AGAIN);
+        if let Some(peer) = self.peers.exact_mut(origin)
+            && peer.inbound.asked_at < overdue
+        {
+            peer.inbound.started = false;
+            self.subscribe(origin);
+        }
+    }
+
+    /// Joins consecutive changes, and collects the known services of the sessions that they end. If the
+    /// acknowledgement has no room for more of them, the rest of the changes waits for the next batch.
+    fn apply_batch(
+        &mut self,
+        from: &Member,
+        first: u64,
+        entries: &[Entry],
+        visited: &mut Visited,
+    ) -> u64 {
+        let past = self
+            .peers
+            .exact(from)
+            .map_or(u64::MAX, |peer| peer.inbound.past);
+        let mut taken = 0;
+        let mut weight = 0;
+        for entry in entries {
+            if weight > self.config.batch_bytes {
+                break;
+            }
+            if first + taken > past && self.is_long_ended(from, entry.hard_expiry) {
+                self.report_violation(from, Violation::Expired);
+            }
+            self.apply_from(from, entry);
+            taken += 1;
+            if entry.destroyed.is_some() {
+                let services = self.store.services(&entry.key);
+                let size = |(_, s): &(ServiceKey, ServiceUse)| 64 + s.ticket.len() + s.url.len();
+                weight += services.iter().map(size).sum::<usize>();
+                visited.push((entry.key, services));
+            }
+        }
+        stats::add(&self.stats.deltas_received, taken);
+        taken
+    }
+
+    // ---- sending the own stream ---------------------------------------------------------------
+
+    /// Joins a change by this node into its store and adds it to its stream. Returns the sequence.
+    ///
+    /// A change that this node would refuse from others is left out, because every peer would refuse it.
+    pub(crate) fn publish(&mut self, entry: Entry) -> u64 {
+        let seq = self.publish_use(entry);
+        self.stream.press();
+        seq
+    }
+
+    /// Like [`Self::publish`], for a use of a session that the view of its ticket knows. The other nodes may
+    /// learn of it later.
+    pub(crate) fn publish_use(&mut self, entry: Entry) -> u64 {
+        let Some(body) = self.accept(&entry) else {
+            stats::count(&self.stats.refused_entries);
+            return self.stream.head();
+        };
+        self.apply_accepted(&entry, body);
+        let seq = self.stream.push(entry, self.now.mono, self.ticket_time());
+        for peer in self.peers.iter_mut() {
+            peer.out.refresh_lag(&self.stream);
+        }
+        seq
+    }
+
+    pub(crate) fn on_subscribe(&mut self, from: &Member, nonce: u64, have: u64) {
+        let (head, tail) = (self.stream.head(), self.stream.tail());
+        if have > head {
+            // Only a peer that has more changes can know that the memory of this node went back. It learns so
+            // from this answer, and then fences this incarnation (rule 1).
+            let next = head + 1;
+            self.send(from, PeerMessage::StreamStart { nonce, next, head });
+            return self.on_accusation(from, Violation::Ahead);
+        }
+        // The node sends again what the ring still has. A peer that lacks more bootstraps or runs anti-entropy. A
+        // peer that has nothing gets old changes from shards and never from a single stream, which would lack
+        // the end of a session that another node ended (rule 20). Changes that a request waits for go to
+        // every peer, because no acknowledgement covers what comes before the start of the stream.
+        let listened = |peer: &Peer| peer.out.ever && peer.serves();
+        let newcomer = have == 0 && !self.peers.exact(from).is_some_and(listened);
+        let next = match self.stream.oldest_awaited(from) {
+            _ if have + 1 >= tail && !newcomer => have + 1,
+            Some(seq) => seq.max(tail).max(have + 1),
+            None => head + 1,
+        };
+        let Some(peer) = self.peers.exact_mut(from) else {
+            return;
+        };
+        let fills = is_bootstrapping(peer.phase);
+        let out = &mut peer.out;
+        let before = out.start;
+        let gap = next > have + 1 && !(newcomer && fills);
+        if gap {
+            out.pass_over(&self.stream, newcomer);
+        }
+        if next > have + 1 || newcomer {
+            out.start = next - 1;
+        }
+        out.subscribed = true;
+        out.ever = true;
+        out.next = next;
+        out.acked = next - 1;
+        out.in_flight = 0;
+        out.refresh_lag(&self.stream);
+        self.send(from, PeerMessage::StreamStart { nonce, next, head });
+        if gap {
+            self.repair_gap(from);
+        }
+        // This acknowledgement was lost with an earlier link.
+        for (op, lost) in self.stream.acknowledged(from, (before, have), false) {
+            self.finish_acks(op, lost);
+        }
+    }
+
+    pub(crate) fn on_deltas_ack(&mut self, from: &Member, applied: u64, services: Visited) {
+        if applied > self.stream.head() {
+            return self.on_accusation(from, Violation::Ahead);
+        }
+        for (key, services) in services {
+            self.merge_services(key, services);
+        }
+        let (mono, patience, resend) = (self.now.mono, self.config.ack_timeout, self.config.resend);
+        let ticket_time = self.ticket_time();
+        let Some(peer) = self.peers.exact_mut(from) else {
+            return;
+        };
+        let out = &mut peer.out;
+        let advanced = applied > out.acked;
+        if advanced {
+            let ages = self.stream.ages(out.acked, applied, mono);
+            let peer = from.node.clone();
+            let acknowledged = Event::Acknowledged { peer, ages };
+            self.outputs.push_back(Output::Event(acknowledged));
+            out.acked = applied;
+            out.acked_at = ticket_time;
+        }
+        if out.in_flight > applied && advanced {
+            // The peer took only a part of the batch. Send the rest at once.
+            out.in_flight = 0;
+            out.next = applied + 1;
+            out.sent_at = 0;
+        } else if out.in_flight > 0 && applied >= out.in_flight {
+            out.in_flight = 0;
+            out.resend = resend;
+        }
+        out.refresh_lag(&self.stream);
+        let behind = out.lag_since.map_or(0, |since| mono.saturating_sub(since));
+        peer.lagging &= behind >= patience;
+        let start = peer.out.start;
+        for (op, lost) in self.stream.acknowledged(from, (start, applied), false) {
+            self.finish_acks(op, lost);
+        }
+    }
+
+    /// Whether a peer learns of a use when it stores the ticket. Peers with an earlier version learn of it
+    /// only from the stream.
+    fn records_uses(&self, peer: &Peer) -> bool {
+        peer.wire.unwrap_or(self.config.wire) >= WireVersion::V3
+    }
+
+    /// Sends to every peer that has no batch under way what has gathered for it. Changes that no request
+    /// waits for gather a little longer, and uses even longer, because encrypting, signing and verifying one
+    /// change costs as much as fifty. A full batch is always sent.
+    pub(crate) fn pump(&mut self) {
+        let head = self.stream.head();
+        // A node that leaves may have no later chance to send.
+        let leaves = self.is_draining();
+        if leaves {
+            self.outputs.extend(self.piggyback.drain());
+        }
+        let (mono, pace) = (self.now.mono, if leaves { 0 } else { self.config.pace });
+        let (most, bytes) = (self.config.batch_max, self.config.batch_bytes);
+        let mut later = None;
+        let due: Vec<Member> = self
+            .peers
+            .iter()
+            .filter(|peer| {
+                peer.is_reachable()
+                    && peer.out.subscribed
+                    && peer.out.in_flight == 0
+                    && peer.out.next <= head
+            })
+            .filter(|peer| {
+                let uses = self.stream.only_uses(peer.out.next);
+                let at = match uses.filter(|_| !leaves && self.records_uses(peer)) {
+                    Some(since) if since <= peer.met_at => mono,
+                    Some(_) => peer.met_at + self.config.ping_interval * 5 / 4,
+                    None => peer.out.sent_at + pace,
+                };
+                let full = self.stream.fills_a_batch(peer.out.next, most, bytes);
+                let due = full || mono >= at || self.stream.is_awaited(peer.out.next);
+                if !due {
+                    later = Some(later.map_or(at, |later: u64| later.min(at)));
+                }
+                due
+            })
+            .map(|peer| peer.member.clone())
+            .collect();
+        if let Some(at) = later
+            && (self.paced_until <= mono || self.paced_until > at)
+        {
+            self.paced_until = at;
+            self.timers.set(at, Timer::Pace);
+        }
+        // Peers that are equally far get the same batch, which is put together and encoded once.
+        let mut batches = BTreeMap::new();
+        for member in due {
+            self.send_batch(&member, head, &mut batches);
+        }
+    }
+
+    fn send_batch(&mut self, to: &Member, head: u64, batches: &mut BTreeMap<u64, Arc<[Entry]>>) {
+        let tail = self.stream.tail();
+        let mono = self.now.mono;
+        let Some(peer) = self.peers.exact_mut(to) else {
+            return;
+        };
+        let passes = peer.out.next < tail;
+        if passes {
+            peer.out.pass_over(&self.stream, false);
+            peer.out.next = tail;
+            peer.out.start = tail - 1;
+        }
+        let first = peer.out.next;
+        let batch = || {
+            self.stream
+                .batch(first, self.config.batch_max, self.config.batch_bytes)
+        };
+        let entries = Arc::clone(batches.entry(first).or_insert_with(batch));
+        let count = entries.len() as u64;
+        if count == 0 {
+            return;
+        }
+        peer.out.next = first + count;
+        peer.out.in_flight = first + count - 1;
+        peer.out.sent_at = mono;
+        // Do not send again while the answer may still be in flight.
+        peer.out.resend = peer
+            .out
+            .resend
+            .max(peer.round_trip_timeout().min(RESEND_MAX));
+        let (in_flight, resend) = (peer.out.in_flight, peer.out.resend);
+        if passes {
+            // The ring no longer has what the peer lacks. The peer is told, and repairs it (rule 19).
+            stats::count(&self.stats.ring_overrun);
+            self.send(
+                to,
+                PeerMessage::StreamStart {
+                    nonce: 0,
+                    next: tail,
+                    head,
+                },
+            );
+        }
+        stats::add(&self.stats.deltas_sent, count);
+        self.send(
+            to,
+            PeerMessage::Deltas {
+                first,
+                head,
+                entries,
+            },
+        );
+        self.timers
+            .set(mono + resend, Timer::Resend(to.node.clone(), in_flight));
+        if passes {
+            self.repair_gap(to);
+        }
+    }
+
+    pub(crate) fn resend(&mut self, node: &NodeName, in_flight: u64) {
+        let mono = self.now.mono;
+        let Some(peer) = self.peers.get_mut(node) else {
+            return;
+        };
+        let out = &mut peer.out;
+        // A later batch may end with the same sequence. It has a timer of its own.
+        if out.in_flight != in_flight || mono < out.sent_at + out.resend {
+            return;
+        }
+        out.in_flight = 0;
+        out.next = out.acked + 1;
+        out.resend = (out.resend * 2).min(RESEND_MAX);
+    }
+}

@@ -1,0 +1,56 @@
+//! Logouts. When one is answered, no node accepts the session any more (rule 15).
+
+use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
+use castor_proto::ids::TicketTime;
+use castor_proto::limits;
+use castor_proto::ticket::{TicketKey, TicketKind};
+
+use crate::stream::awaiting_acks::{AckOp, Awaited};
+use crate::{Engine, Reply};
+
+impl Engine {
+    pub(crate) fn destroy(
+        &mut self,
+        command: u64,
+        key: TicketKey,
+        kind: TicketKind,
+        hard_expiry: TicketTime,
+        reason: DestroyReason,
+    ) {
+        let already = self.store.is_destroyed(&key);
+        let mut entry = Entry::bottom(key, kind, hard_expiry);
+        entry.destroyed = Some(reason);
+        let seq = self.publish(entry);
+        let me = self.config.me.clone();
+        self.record_logout_owner(key, &me);
+        let (owed, skipped) = self.peers.owed(true);
+        let what = Awaited::Destroy { key, already };
+        self.await_acks(
+            AckOp {
+                command,
+                seq,
+                asked: owed.len(),
+                skipped: skipped + self.count_absent(),
+                what,
+            },
+            owed,
+        );
+    }
+
+    pub(crate) fn adopt(
+        &mut self,
+        command: u64,
+        key: TicketKey,
+        mut services: Vec<(ServiceKey, ServiceUse)>,
+    ) {
+        if let Some(known) = self.store.outline(&key) {
+            let mut entry = Entry::bottom(key, known.kind, known.hard_expiry);
+            services.sort_unstable();
+            services.dedup_by_key(|(key, _)| *key);
+            services.truncate(limits::SERVICES_MAX);
+            entry.services = services;
+            self.publish(entry);
+        }
+        self.reply(command, Reply::Done);
+    }
+}

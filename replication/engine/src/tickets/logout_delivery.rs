@@ -1,0 +1,150 @@
+//! Single logout reaches each service even if the node that took the logout dies (rule 15b). The other nodes then
+//! choose a new owner by rendezvous hashing.
+
+use castor_proto::delta::{Entry, ServiceKey};
+use castor_proto::ids::{Member, TicketTime};
+use castor_proto::ticket::TicketKey;
+
+use crate::config::Micros;
+use crate::store::keymap::KeyMap;
+use crate::{Engine, Event, MS, Reply};
+
+/// After this time (ticket time) the node that took a logout has told every service.
+const DELIVERY_MS: u64 = 600_000;
+
+/// For this long after a loss, logouts may still arrive that the lost node had sent only to some nodes.
+const REPAIRED: Micros = 10_000 * MS;
+
+/// Most logouts without a known taker that are taken over after one loss. Hardly any of them still needs it.
+/// If there are more, their services are never told, or cannot be.
+const DOUBTFUL_MAX: usize = 512;
+
+/// Which node took the logout of which session, in case it dies before it has told all services.
+#[derive(Default)]
+pub(crate) struct LogoutOwners {
+    /// The taker is unknown if another node passed on the logout.
+    map: KeyMap<(Option<Member>, TicketTime)>,
+    /// The member that was lost last, and when.
+    lost: Option<(Member, Micros)>,
+}
+
+impl LogoutOwners {
+    pub(crate) fn forget(&mut self, key: &TicketKey) {
+        self.map.remove(key);
+    }
+
+    /// The logouts of one taker, or of unknown ones, sorted, so that the order is the same on every node.
+    fn of(&self, taker: Option<&Member>) -> Vec<TicketKey> {
+        let duties = self.map.iter();
+        let theirs = duties.filter(|(_, (known, _))| known.as_ref() == taker);
+        let mut keys: Vec<TicketKey> = theirs.map(|(key, _)| *key).collect();
+        keys.sort_unstable();
+        keys
+    }
+}
+
+impl Engine {
+    /// Records who took a logout, even if another node passed it on before.
+    pub(crate) fn record_logout_owner(&mut self, key: TicketKey, taker: &Member) {
+        // A refused change has no entry, so its record would never be deleted.
+        if self.store.is_destroyed(&key) {
+            let ticket_time = self.ticket_time();
+            let (known, _) = self
+                .logout_owners
+                .map
+                .entry(key)
+                .or_insert((None, ticket_time));
+            known.get_or_insert_with(|| taker.clone());
+        }
+    }
+
+    /// Records a logout that another node passed on and whose taker is unknown. It may be hours old. If all
+    /// services have been told, there is nothing to do.
+    pub(crate) fn record_pending_logout(&mut self, entry: &Entry) {
+        if has_pending_logouts(entry) {
+            let ticket_time = self.ticket_time();
+            self.logout_owners
+                .map
+                .entry(entry.key)
+                .or_insert((None, ticket_time));
+        }
+    }
+
+    /// The same for a logout from a repair or an answer. Shortly after a loss, the lost node may have sent it
+    /// only to the node that passes it on, and that one may already have left it to this node.
+    pub(crate) fn record_repaired_logout(&mut self, entry: &Entry) {
+        self.record_pending_logout(entry);
+        let lost = self.logout_owners.lost.as_ref();
+        if lost
+            .is_some_and(|(member, at)| self.now.mono < at + REPAIRED && self.peers.is_gone(member))
+        {
+            self.take_over(entry.key);
+        }
+    }
+
+    pub(crate) fn record_logouts_sent(
+        &mut self,
+        command: u64,
+        key: TicketKey,
+        told: Vec<(ServiceKey, TicketTime)>,
+    ) {
+        if let Some(known) = self.store.outline(&key) {
+            let mut entry = Entry::bottom(key, known.kind, known.hard_expiry);
+            entry.set_logouts_sent(told);
+            self.publish(entry);
+        }
+        self.reply(command, Reply::Done);
+    }
+
+    /// The entry of a session that nobody ended, if this node must tell its services when the session is
+    /// deleted now. Every node finds the same one to do this.
+    ///
+    /// Peers are not asked for a later use, because an idle session is deleted only after a grace time, which
+    /// is many times the longest pause between two published uses (rule 17).
+    pub(crate) fn logout_on_expiry(&self, key: &TicketKey) -> Option<Box<Entry>> {
+        if !self.config.tell_expired
+            || self.peers.rendezvous(&self.config.me, key) != self.config.me
+        {
+            return None;
+        }
+        let entry = self.store.entry(key)?;
+        let untold = entry.destroyed.is_none() && has_pending_logouts(&entry);
+        untold.then(|| Box::new(entry))
+    }
+
+    /// When a member is gone, this finds the node that continues with the logouts that it took, or may have
+    /// taken.
+    pub(crate) fn take_over_logouts(&mut self, gone: &Member) {
+        if !self.peers.is_gone(gone) {
+            return;
+        }
+        self.logout_owners.lost = Some((gone.clone(), self.now.mono));
+        let oldest = self.ticket_time().saturating_sub(DELIVERY_MS);
+        self.logout_owners
+            .map
+            .retain(|_, (_, since)| *since >= oldest);
+        let orphans = self.logout_owners.of(Some(gone));
+        let doubtful = self.logout_owners.of(None).into_iter().take(DOUBTFUL_MAX);
+        for key in orphans.into_iter().chain(doubtful) {
+            self.take_over(key);
+        }
+    }
+
+    fn take_over(&mut self, key: TicketKey) {
+        let owner = self.peers.rendezvous(&self.config.me, &key);
+        let mine = owner == self.config.me;
+        if let Some((taker, _)) = self.logout_owners.map.get_mut(&key) {
+            *taker = Some(owner);
+        }
+        let entry = self.store.entry(&key).filter(|_| mine);
+        if let Some(entry) = entry.filter(has_pending_logouts) {
+            self.event(Event::DeliverLogout {
+                entry: Box::new(entry),
+            });
+        }
+    }
+}
+
+fn has_pending_logouts(entry: &Entry) -> bool {
+    entry.pending_logouts().next().is_some()
+}

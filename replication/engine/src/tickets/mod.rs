@@ -1,0 +1,18 @@
+//! The operations on tickets. They combine the two kinds of replication.
+//!
+//! Sessions and proxy-granting tickets are write-all, read-one: the [stream](crate::stream) takes them to every node.
+//! Service and proxy tickets are written to a majority of their view, and consumed by [consensus](crate::consensus).
+//!
+//! **Invariant.** A ticket is valid only while all its ancestors are. This is checked at each use, so a logout is one
+//! tombstone and needs no list of descendants (rule 14).
+//!
+//! **Differences.** "All" means all live peers, with a timeout. So a node that lacks a ticket asks the others before it
+//! refuses it, and says whether everybody has answered (`find`).
+
+pub(crate) mod create;
+pub(crate) mod find;
+pub(crate) mod issue;
+pub(crate) mod login;
+pub(crate) mod logout;
+pub(crate) mod logout_delivery;
+pub(crate) mod refresh;
