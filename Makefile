@@ -188,6 +188,12 @@ fuzz: ## libFuzzer on every decoder: FUZZ_SECONDS=20 each, FUZZ_ONLY="form frame
 bench: ## micro-benchmarks: wire, engine, memory, rendering, finding definitions; then what else there is to measure with
 	@CARGO="$(CARGO)" .ci/bench
 
+.PHONY: bench-count
+bench-count: ## instructions, allocations and clock readings for a ticket and its validation, under callgrind; 3 minutes
+	@.ci/install-tools count
+	$(RELEASE)
+	@.ci/alone .ci/bench-count
+
 .PHONY: bench-redis
 bench-redis: ## acknowledged sessions and filling an empty node, beside Redis with two replicas in the same run
 	@CARGO="$(CARGO)" .ci/bench-redis

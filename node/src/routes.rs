@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{RawQuery, Request};
+use axum::body::HttpBody as _;
+use axum::extract::{DefaultBodyLimit, RawQuery, Request, State};
 use axum::http::{Method, StatusCode, Uri};
-use axum::middleware::from_fn_with_state;
-use axum::response::Redirect;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{Redirect, Response};
 use axum::routing::get;
 use tower::ServiceExt as _;
 
@@ -20,7 +21,13 @@ use castor_web::paths::{ASSETS, LOGIN, respelt};
 
 /// The router of the CAS listener. `others` has the pages for operators and the endpoints of the protocols,
 /// `probes` the health paths for proxies.
-pub fn router(sso: &Arc<Sso>, metrics: RequestMetrics, others: Router, probes: Router) -> Router {
+pub fn router(
+    sso: &Arc<Sso>,
+    metrics: RequestMetrics,
+    body_limit: DefaultBodyLimit,
+    others: Router,
+    probes: Router,
+) -> Router {
     let prefix = sso.prefix();
     let at = |path: &str| format!("{prefix}{path}");
     let login_page = format!("{prefix}{LOGIN}");
@@ -38,6 +45,11 @@ pub fn router(sso: &Arc<Sso>, metrics: RequestMetrics, others: Router, probes: R
     if !prefix.is_empty() {
         router = router.route(prefix, get(home.clone()));
     }
+    let common = Common {
+        sso: Arc::clone(sso),
+        metrics: metrics.clone(),
+        body_limit,
+    };
     let router = router
         .route(
             &at(castor_web::paths::DUO),
@@ -48,11 +60,29 @@ pub fn router(sso: &Arc<Sso>, metrics: RequestMetrics, others: Router, probes: R
         .with_state(Arc::clone(sso))
         .merge(login::upstream::router(sso))
         .merge(others)
-        .layer(from_fn_with_state(Arc::clone(sso), identify))
-        .merge(probes)
-        .layer(from_fn_with_state(metrics, observe));
+        .layer(from_fn_with_state(common, around))
+        .merge(probes.layer(from_fn_with_state(metrics, observe)));
     let (prefix, usual) = (prefix.to_owned(), router.clone());
     router.fallback(move |request: Request| usual.clone().oneshot(as_usual(&prefix, request)))
+}
+
+/// What all routes but the probes have in common.
+#[derive(Clone)]
+struct Common {
+    sso: Arc<Sso>,
+    metrics: RequestMetrics,
+    body_limit: DefaultBodyLimit,
+}
+
+/// The only middleware. Each further layer would box the request's future and clone the route again.
+async fn around(State(common): State<Common>, mut request: Request, next: Next) -> Response {
+    let observation = common.metrics.start(&request);
+    if !request.body().is_end_stream() {
+        common.body_limit.apply(&mut request);
+    }
+    let response = identify(&common.sso, request, next).await;
+    observation.finish(&response);
+    response
 }
 
 /// The request with its path in the usual spelling, if there is one. The login form is accepted only at the exact path,

@@ -4,6 +4,7 @@
 //! for a log line and shows no secret.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::codec::{SchemaRead, SchemaWrite};
 
@@ -14,9 +15,10 @@ pub type WallMs = u64;
 /// [`WallMs`], but does not follow steps of a host's clock.
 pub type TicketTime = u64;
 
-/// A node's name: 1 to 32 characters `a-z`, `0-9` and `-`. It stays the same after a restart.
+/// A node's name: 1 to 32 characters `a-z`, `0-9` and `-`. It stays the same after a restart. Every message
+/// and view has names, so a clone does not allocate.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, SchemaRead, SchemaWrite)]
-pub struct NodeName(String);
+pub struct NodeName(Arc<String>);
 
 /// A name that is not a node name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,7 +32,7 @@ impl NodeName {
     /// Checks a name.
     pub fn parse(name: &str) -> Result<Self, NodeNameError> {
         if Self::is_valid(name) {
-            Ok(Self(name.to_owned()))
+            Ok(Self(Arc::new(name.to_owned())))
         } else {
             Err(NodeNameError)
         }

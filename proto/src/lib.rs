@@ -28,5 +28,6 @@ pub mod limits;
 pub mod message;
 pub mod rounds;
 pub mod seal;
+pub mod text;
 pub mod ticket;
 pub mod version;

@@ -159,7 +159,7 @@ async fn validate_and_record(context: &RequestContext<'_>, validation: &Validati
         Outcome::Success(_) => context.audit(
             Action::ServiceTicketValidated,
             who,
-            format!("{shown} for {service}"),
+            [&shown, " for ", service].concat(),
         ),
         Outcome::Failure(failure) => {
             let (code, text) = (failure.code.as_str(), failure.reason());

@@ -6,6 +6,7 @@
 
 use std::fmt::{self, Debug, Write as _};
 
+use castor_proto::text::all_bytes;
 use tracing::field::{Field, Visit};
 use tracing::span::Record;
 use tracing_subscriber::field::RecordFields;
@@ -23,11 +24,14 @@ impl<'writer> FormatFields<'writer> for JsonFields {
         mut writer: Writer<'writer>,
         fields: R,
     ) -> fmt::Result {
-        writer.write_char('{')?;
-        let mut members = Members::new(&mut writer, true);
+        // Written in one piece, because the text behind the writer would grow many times.
+        let mut object = String::with_capacity(256);
+        object.push('{');
+        let mut members = Members::new(&mut object, true);
         fields.record(&mut members);
         members.result?;
-        writer.write_char('}')
+        object.push('}');
+        writer.write_str(&object)
     }
 
     fn add_fields(
@@ -119,14 +123,21 @@ impl Visit for Members<'_> {
     }
 }
 
+/// Whether a JSON string cannot have this byte as it is.
+pub(crate) fn is_escaped(byte: u8) -> bool {
+    (byte < b' ') | (byte == b'"') | (byte == b'\\')
+}
+
 /// Text inside a JSON string.
 struct Escaped<'a>(&'a mut dyn fmt::Write);
 
 impl fmt::Write for Escaped<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
+        if all_bytes(text, |byte| !is_escaped(byte)) {
+            return self.0.write_str(text);
+        }
         let mut rest = text;
-        let special = |byte| byte < b' ' || byte == b'"' || byte == b'\\';
-        while let Some(at) = rest.bytes().position(special) {
+        while let Some(at) = rest.bytes().position(is_escaped) {
             let (plain, special) = rest.split_at(at);
             self.0.write_str(plain)?;
             let mut chars = special.chars();

@@ -149,9 +149,13 @@ impl Saml {
         }
     }
 
-    /// Puts keys and metadata in force as they are now. Blocking.
-    pub fn refresh(&self, keys: &[Zeroizing<String>], services: &Registry, now: Timestamp) {
+    /// Puts these keys in force. Blocking.
+    pub fn set_keys(&self, keys: &[Zeroizing<String>]) {
         self.inner.keys.replace(keys);
+    }
+
+    /// Puts the metadata in force as it is now. Blocking.
+    pub fn refresh(&self, services: &Registry, now: Timestamp) {
         self.inner.providers.refresh(services, now);
     }
 

@@ -10,6 +10,7 @@
 use std::borrow::Cow;
 
 use castor_proto::limits::SERVICE_URL_MAX;
+use castor_proto::text::all_bytes;
 
 use super::dots::has_dots;
 use super::url::{authority_end, path_end, without_session};
@@ -61,7 +62,9 @@ impl ServiceUrl {
         if text.len() > SERVICE_URL_MAX {
             return Err(ServiceUrlError::TooLong);
         }
-        if text.chars().any(char::is_control) {
+        // Most URLs are printable ASCII and need no encoding, which is quick to check.
+        let is_plain = is_plain(text);
+        if !is_plain && text.chars().any(char::is_control) {
             return Err(ServiceUrlError::Control);
         }
         let (scheme, rest) = text.split_once("://").ok_or(ServiceUrlError::Scheme)?;
@@ -77,7 +80,7 @@ impl ServiceUrl {
         check_authority(scheme, rest)?;
         // Checks the length that the URL will have in `Location`, where one character can take nine bytes. The buffers
         // of proxies are sized for this limit.
-        if to_ascii(text).len() > SERVICE_URL_MAX {
+        if !is_plain && to_ascii(text).len() > SERVICE_URL_MAX {
             return Err(ServiceUrlError::TooLong);
         }
         Ok(Self(text.to_owned()))
@@ -100,7 +103,7 @@ impl ServiceUrl {
         let (scheme, rest) = matchable.split_once("://")?;
         let (authority, after) = rest.split_at(authority_end(rest));
         let (path, query) = after.split_at(path_end(after));
-        let small = |text: &str| !text.bytes().any(|byte| byte.is_ascii_uppercase());
+        let small = |text: &str| all_bytes(text, |byte| !byte.is_ascii_uppercase());
         let port = default_port(scheme).unwrap_or("\0");
         if small(scheme)
             && small(authority)
@@ -145,12 +148,17 @@ impl ServiceUrl {
             None => (target, None),
         };
         let mut joint = if base.contains('?') { '&' } else { '?' };
-        let mut url = to_ascii(base).into_owned();
+        // With room for a ticket.
+        let mut url = String::with_capacity(target.len() + 80);
+        url.push_str(&to_ascii(base));
         for (name, value) in parameters {
             url.push(joint);
             url.push_str(name);
             url.push('=');
-            url.push_str(&percent::encode(value));
+            url.extend(percent_encoding::utf8_percent_encode(
+                value,
+                &percent::RESERVED,
+            ));
             joint = '&';
         }
         if let Some(fragment) = fragment {
@@ -254,7 +262,16 @@ fn to_ascii(url: &str) -> Cow<'_, str> {
         .add(b'"')
         .add(b'<')
         .add(b'>');
+    if is_plain(url) {
+        return Cow::Borrowed(url);
+    }
     percent_encoding::utf8_percent_encode(url, &ENCODE).into()
+}
+
+fn is_plain(url: &str) -> bool {
+    all_bytes(url, |byte| {
+        byte.is_ascii_graphic() & !matches!(byte, b'"' | b'<' | b'>')
+    })
 }
 
 #[cfg(test)]

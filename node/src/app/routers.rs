@@ -118,7 +118,7 @@ impl Routers {
         let others = protocols.merge(console.router()).merge(account.router());
         let body_limit = DefaultBodyLimit::max(config.http.max_body.0);
         Ok(Self {
-            http: routes::router(&sso, requests, others, probes).layer(body_limit),
+            http: routes::router(&sso, requests, body_limit, others, probes),
             ops: health::router(&health, metrics, live, over_tcp),
             admin: for_operators(Access::Socket),
             help_desk: admin.clone().with_chain(&sso.authn).help_desk_router(),

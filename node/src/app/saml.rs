@@ -31,8 +31,8 @@ pub(super) struct Sources {
     documents: Option<Documents>,
     tickets: Tickets,
     metrics: Metrics,
-    /// Held while they are read: an older state must not replace a newer one.
-    reading: Arc<Mutex<()>>,
+    /// A digest of the keys in force. Locked while all is read: an older state must not replace a newer one.
+    reading: Arc<Mutex<Option<blake3::Hash>>>,
 }
 
 impl Sources {
@@ -59,11 +59,21 @@ impl Sources {
     }
 
     fn read_now(&self) {
-        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
-        self.oidc.refresh(&self.keys(OIDC_KEY));
+        let mut in_force = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let (oidc, saml) = (self.keys(OIDC_KEY), self.keys(SAML_KEY));
+        let mut hasher = blake3::Hasher::new();
+        for key in oidc.iter().chain(&saml) {
+            hasher.update(key.as_bytes());
+        }
+        let digest = hasher.finalize();
+        // Parsing an RSA key costs as much as twenty tickets.
+        if *in_force != Some(digest) {
+            self.oidc.refresh(&oidc);
+            self.saml.set_keys(&saml);
+            *in_force = Some(digest);
+        }
         let now = clock::timestamp(self.tickets.date_now());
-        let keys = self.keys(SAML_KEY);
-        self.saml.refresh(&keys, &self.services, now);
+        self.saml.refresh(&self.services, now);
         let (state, metrics) = (self.saml.state(now), &self.metrics);
         let seconds = |end: Option<Timestamp>| end.map(|end| end.as_second() as f64);
         if let Some(end) = seconds(state.certificate_ends) {

@@ -102,7 +102,9 @@ pub(crate) fn start(
             }
         }
     });
-    let assembled = driver::assemble(parts, transport, events, driver::Clock::new());
+    // The runtime's time, so that a test can pause it.
+    let clock = driver::Clock::simulated(driver::wall_ms());
+    let assembled = driver::assemble(parts, transport, events, clock);
     let (handle, run) = assembled.unwrap();
     tokio::spawn(run);
     let assembly = assemble(checked, handle, None, metrics, documents);

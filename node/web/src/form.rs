@@ -54,7 +54,7 @@ impl Form {
                 return Err(FormError::TooMany);
             }
             // A name that is not UTF-8 is never read, but it counts towards the limit.
-            let name = decode(name).map(|name| name.to_string());
+            let name = decode(name).map(|mut name| std::mem::take(&mut *name));
             fields.push((name.unwrap_or_default(), decode(value)));
         }
         Ok(Self(fields))
@@ -151,7 +151,10 @@ fn decode(bytes: &[u8]) -> Option<Zeroizing<String>> {
         if place > 0 {
             decoded.push(b' ');
         }
-        decoded.extend(percent_encoding::percent_decode(part));
+        match part.contains(&b'%') {
+            true => decoded.extend(percent_encoding::percent_decode(part)),
+            false => decoded.extend_from_slice(part),
+        }
     }
     match String::from_utf8(decoded) {
         Ok(text) => Some(Zeroizing::new(text)),

@@ -163,9 +163,11 @@ pub fn seal_pieces(
         bytes.push(len.ok_or(SealError::Name)?);
         bytes.extend_from_slice(name.as_bytes());
     }
-    let (mut header, clear) = (bytes.clone(), bytes.len());
+    let (header, clear) = (
+        associated(&bytes, is_bound.then_some(outgoing.link)),
+        bytes.len(),
+    );
     if is_bound {
-        header.extend_from_slice(outgoing.link);
         bytes.push(u8::from(outgoing.signed));
         if outgoing.signed {
             let digest = vouched(&outgoing.cluster.0, &outgoing.incarnation.0, pieces);
@@ -201,13 +203,11 @@ pub fn open_envelope(
     let entry = ring
         .get(parts.key)
         .ok_or(OpenError::UnknownKey(parts.key.0))?;
-    let (nonce, tag, mut header) = (*parts.nonce, *parts.tag, parts.header.to_vec());
-    let mut at = header.len()..header.len() + parts.ciphertext.len();
+    let (nonce, tag) = (*parts.nonce, *parts.tag);
+    let mut at = parts.header.len()..parts.header.len() + parts.ciphertext.len();
     let version = WireVersion::from_number(version).ok_or(OpenError::Version(version))?;
     let is_bound = version >= WireVersion::V3;
-    if is_bound {
-        header.extend_from_slice(expected.link);
-    }
+    let header = associated(parts.header, is_bound.then_some(expected.link));
     let body = bytes.get_mut(at.clone()).ok_or(OpenError::Truncated)?;
     if !aead::open_in_place(entry.subkey(Purpose::Batch), &nonce, &header, body, &tag) {
         return Err(OpenError::Aead);
@@ -235,6 +235,11 @@ pub fn open_envelope(
             at,
         },
     })
+}
+
+/// What the cipher authenticates beside the payload.
+fn associated(header: &[u8], link: Option<&LinkSecret>) -> Vec<u8> {
+    [header, link.map_or(&[], |link| link)].concat()
 }
 
 /// The digest that a sender signs for a payload. It is the same for every receiver.

@@ -72,9 +72,18 @@ impl TicketBody {
         if bytes.len() > limits::TICKET_BODY_MAX {
             return Err(DecodeError::TooLarge);
         }
+        let body = Self::decode_stored(bytes)?;
+        body.check()?;
+        Ok(body)
+    }
+
+    /// Decodes a body that has passed [`Self::decode`] before.
+    ///
+    /// # Errors
+    /// The body is malformed.
+    pub fn decode_stored(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (mut body, behind) = codec::decode_first::<Self>(bytes)?;
         body.fields = Fields::decode(behind)?;
-        body.check()?;
         Ok(body)
     }
 

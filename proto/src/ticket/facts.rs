@@ -40,14 +40,32 @@ impl<'a> SessionOwner<'a> {
 
     /// Reads an encoded body. `None` if it is not that of a session.
     pub fn of(bytes: &'a [u8]) -> Option<Self> {
-        let (session, _) = codec::decode_first::<Session<'a>>(bytes).ok()?;
-        let Payload::Tgt(tgt) = session.payload;
-        let mut attributes = tgt.attributes.into_iter();
-        let aliases = attributes.find(|(name, _)| *name == Self::ALIASES);
+        let (head, mut rest) = codec::decode_first::<SessionHead<'a>>(bytes).ok()?;
+        let PayloadHead::Tgt {
+            principal,
+            attributes,
+        } = head.payload;
+        let mut aliases = Vec::new();
+        // Other attributes are skipped as bytes. A bootstrap reads a million sessions.
+        for _ in 0..attributes {
+            let ((name, values), behind) = codec::decode_first::<(&[u8], u64)>(rest).ok()?;
+            let is_aliases = name == Self::ALIASES.as_bytes();
+            rest = behind;
+            for _ in 0..values {
+                let (value, behind) = codec::decode_first::<&[u8]>(rest).ok()?;
+                rest = behind;
+                if is_aliases {
+                    aliases.push(std::str::from_utf8(value).ok()?);
+                }
+            }
+            if is_aliases {
+                break;
+            }
+        }
         Some(Self {
-            principal: tgt.principal,
-            created: session.created,
-            aliases: aliases.map(|(_, values)| values).unwrap_or_default(),
+            principal,
+            created: head.created,
+            aliases,
         })
     }
 }
@@ -90,6 +108,24 @@ struct First<'a> {
     hard_expiry: TicketTime,
 }
 
+/// A [`Session`] up to the number of its attributes.
+#[derive(SchemaRead)]
+struct SessionHead<'a> {
+    _id: &'a [u8],
+    created: TicketTime,
+    _hard_expiry: TicketTime,
+    _idle_ms: u64,
+    _ancestors: Vec<TicketKey>,
+    _view: Vec<Member>,
+    _key_id: u32,
+    payload: PayloadHead<'a>,
+}
+
+#[derive(SchemaRead)]
+enum PayloadHead<'a> {
+    Tgt { principal: &'a str, attributes: u64 },
+}
+
 /// A [`TicketBody`] with the payload of a session. Other kinds do not decode as one.
 #[derive(SchemaRead)]
 struct Session<'a> {
@@ -105,7 +141,7 @@ struct Session<'a> {
 
 #[derive(SchemaRead)]
 enum Payload<'a> {
-    Tgt(Tgt<'a>),
+    Tgt(#[expect(dead_code, reason = "decoding it is the check")] Tgt<'a>),
 }
 
 #[derive(SchemaRead)]

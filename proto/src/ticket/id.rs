@@ -7,12 +7,13 @@
 //!
 //! This module draws no random numbers; the caller provides them.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use subtle::ConstantTimeEq;
 
 use crate::codec::{SchemaRead, SchemaWrite};
 use crate::ids::NodeName;
+use crate::text::all_bytes;
 
 const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 const RANDOM_CHARS: usize = 27;
@@ -173,19 +174,28 @@ impl TicketId {
         } else {
             10_000_000
         };
-        let tags: String = parts
-            .nodes
-            .iter()
-            .map(|node| node_tag(keys.tag, node))
-            .collect();
-        let head = format!(
+        let mut tags = String::with_capacity(parts.nodes.len() * TAG_CHARS);
+        for node in parts.nodes {
+            tags.extend(tag_of(keys.tag, node).map(char::from));
+        }
+        let mut id = String::with_capacity(Self::MAX);
+        // Writing to a string cannot fail.
+        let _ = write!(
+            id,
             "{}-{}-{}",
             parts.kind.prefix(),
             parts.sequence % modulus,
             parts.random
         );
-        let check = check_part(keys.check, &head, &tags);
-        Self(format!("{head}{check}-{tags}"))
+        Self::finish(id, keys.check, &tags)
+    }
+
+    /// Appends the check characters and the tags.
+    fn finish(mut head: String, check_key: &[u8; 32], tags: &str) -> Self {
+        head.extend(check_part(check_key, &head, tags).map(char::from));
+        head.push('-');
+        head.push_str(tags);
+        Self(head)
     }
 
     /// The id of a ticket that is computed from another one (rule 12). It has the other's sequence, the tag
@@ -199,8 +209,7 @@ impl TicketId {
         let (sequence, _, tags) = from.parts()?;
         let tag = tags.get(..TAG_CHARS)?;
         let head = format!("{}-{sequence}-{random}", kind.prefix());
-        let check = check_part(check_key, &head, tag);
-        Some(Self(format!("{head}{check}-{tag}"))).filter(Self::check)
+        Some(Self::finish(head, check_key, tag)).filter(Self::check)
     }
 
     /// Checks a text from outside. This does not say whether the id was ever issued.
@@ -216,7 +225,7 @@ impl TicketId {
         if !(16..=Self::MAX).contains(&text.len()) {
             return Err(TicketIdError::Length);
         }
-        if !text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
+        if !all_bytes(text, |b| b.is_ascii_alphanumeric() | (b == b'-')) {
             return Err(TicketIdError::Character);
         }
         let kind = kind_of(text).ok_or(TicketIdError::Prefix)?;
@@ -274,7 +283,7 @@ impl TicketId {
         head.is_some_and(|(head, rest)| {
             let expected = check_part(check_key, head, tags);
             let check = rest.as_bytes().get(..CHECK_CHARS).unwrap_or_default();
-            expected.as_bytes().ct_eq(check).into()
+            expected.as_slice().ct_eq(check).into()
         })
     }
 
@@ -295,23 +304,27 @@ impl fmt::Debug for TicketId {
 }
 
 fn kind_of(text: &str) -> Option<TicketKind> {
-    let prefix = text.split_once('-')?.0;
-    TicketKind::ALL
-        .into_iter()
-        .find(|kind| kind.prefix() == prefix)
+    let is_prefix = |kind: &TicketKind| {
+        text.strip_prefix(kind.prefix())
+            .is_some_and(|rest| rest.starts_with('-'))
+    };
+    TicketKind::ALL.into_iter().find(is_prefix)
 }
 
 /// Splits an id into sequence, random characters with check, and tags.
 fn split(text: &str, kind: TicketKind) -> Option<(&str, &str, &str)> {
     let rest = text.strip_prefix(kind.prefix())?.strip_prefix('-')?;
-    let (sequence, rest) = rest.split_once('-')?;
-    let (body, tags) = rest.split_once('-')?;
+    let (sequence, rest) =
+        rest.split_at_checked(rest.bytes().position(|b| !b.is_ascii_digit())?)?;
+    let (body, rest) = rest
+        .strip_prefix('-')?
+        .split_at_checked(RANDOM_CHARS + CHECK_CHARS)?;
+    let tags = rest.strip_prefix('-')?;
     let sound = (1..=20).contains(&sequence.len())
-        && sequence.bytes().all(|b| b.is_ascii_digit())
-        && body.len() == RANDOM_CHARS + CHECK_CHARS
         && (TAG_CHARS..=5 * TAG_CHARS).contains(&tags.len())
         && tags.len() % TAG_CHARS == 0
-        && !tags.contains('-');
+        && all_bytes(body, |b| b != b'-')
+        && all_bytes(tags, |b| b != b'-');
     sound.then_some((sequence, body, tags))
 }
 
@@ -332,38 +345,44 @@ fn mask(text: &str) -> String {
 
 /// The four-character tag of a node, from a keyed digest of its name.
 pub fn node_tag(tag_key: &[u8; 32], node: &NodeName) -> String {
+    tag_of(tag_key, node).map(char::from).iter().collect()
+}
+
+fn tag_of(tag_key: &[u8; 32], node: &NodeName) -> [u8; TAG_CHARS] {
     let mut reader = blake3::Hasher::new_keyed(tag_key)
         .update(node.as_str().as_bytes())
         .finalize_xof();
-    base62(&mut |byte| reader.fill(byte), TAG_CHARS)
+    base62(&mut |byte| reader.fill(byte))
 }
 
-fn check_part(key: &[u8; 32], head: &str, tags: &str) -> String {
+fn check_part(key: &[u8; 32], head: &str, tags: &str) -> [u8; CHECK_CHARS] {
     let mut hasher = blake3::Hasher::new_keyed(key);
     hasher
         .update(head.as_bytes())
         .update(b"/")
         .update(tags.as_bytes());
     let mut reader = hasher.finalize_xof();
-    base62(&mut |byte| reader.fill(byte), CHECK_CHARS)
+    base62(&mut |byte| reader.fill(byte))
 }
 
 /// The random part of an id: 27 base-62 characters (160.7 bits) from a source of random bytes.
 pub fn random_part(fill: &mut dyn FnMut(&mut [u8])) -> String {
-    base62(fill, RANDOM_CHARS)
+    String::from_utf8_lossy(&base62::<RANDOM_CHARS>(fill)).into_owned()
 }
 
 /// Uniformly distributed base-62 text. Bytes from 248 on are drawn again.
-fn base62(fill: &mut dyn FnMut(&mut [u8]), chars: usize) -> String {
-    let mut text = String::with_capacity(chars);
-    while text.len() < chars {
+fn base62<const CHARS: usize>(fill: &mut dyn FnMut(&mut [u8])) -> [u8; CHARS] {
+    let mut text = [0; CHARS];
+    let mut places = text.iter_mut();
+    while places.len() > 0 {
         let mut block = [0u8; 32];
         fill(&mut block);
-        for byte in block.into_iter().filter(|byte| *byte < 248) {
-            if text.len() == chars {
-                break;
-            }
-            text.push(char::from(ALPHABET[usize::from(byte % 62)]));
+        for (byte, place) in block
+            .into_iter()
+            .filter(|byte| *byte < 248)
+            .zip(&mut places)
+        {
+            *place = ALPHABET[usize::from(byte % 62)];
         }
     }
     text

@@ -1,5 +1,7 @@
 //! The only file that reads the clock and the random source of the operating system.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use castor_proto::ids::WallMs;
@@ -12,13 +14,18 @@ use crate::engine::{Micros, Now};
 /// Reads both clocks of this machine, or of a simulation. Clones share the monotonic origin. Monotonic time includes
 /// the time that the machine was suspended, so that a ticket that ends on Friday night has ended on Monday.
 #[derive(Debug, Clone)]
-pub struct Clock {
-    /// The runtime's clock: the machine's, unless a test has stopped it.
-    origin: Instant,
-    /// How long the machine had been suspended at the origin.
-    slept: Duration,
-    /// What the wall clock showed at the origin, in a simulation.
-    simulated: Option<WallMs>,
+pub struct Clock(Source);
+
+#[derive(Debug, Clone)]
+enum Source {
+    /// The machine's clocks, with the time since boot at the origin.
+    System(Duration),
+    /// The runtime's clock, which a test can pause.
+    Simulated {
+        origin: Instant,
+        wall: WallMs,
+        readings: Arc<AtomicU64>,
+    },
 }
 
 impl Default for Clock {
@@ -31,30 +38,26 @@ impl Clock {
     /// A clock whose monotonic time begins at one hour, so that "long ago" can be subtracted.
     #[must_use]
     pub fn new() -> Self {
-        Self {
-            origin: instant(),
-            slept: slept(),
-            simulated: None,
-        }
+        Self(Source::System(since_boot()))
     }
 
     /// A clock whose wall time starts at `wall` and advances with the runtime's time, whatever the
     /// machine's clock says.
     #[must_use]
     pub fn simulated(wall: WallMs) -> Self {
-        Self {
+        Self(Source::Simulated {
             origin: instant(),
-            slept: Duration::ZERO,
-            simulated: Some(wall),
-        }
+            wall,
+            readings: Arc::default(),
+        })
     }
 
     /// The time of both clocks.
     #[must_use]
     pub fn now(&self) -> Now {
-        let wall = match self.simulated {
-            Some(start) => start.saturating_add(milliseconds(self.origin.elapsed())),
-            None => wall_ms(),
+        let wall = match &self.0 {
+            Source::System(_) => wall_ms(),
+            Source::Simulated { wall, .. } => wall.saturating_add(milliseconds(self.elapsed())),
         };
         Now {
             mono: self.mono(),
@@ -65,22 +68,35 @@ impl Clock {
     /// Monotonic time.
     #[must_use]
     pub fn mono(&self) -> Micros {
-        let slept = match self.simulated {
-            Some(_) => Duration::ZERO,
-            None => slept().saturating_sub(self.slept),
-        };
-        let elapsed = self.origin.elapsed() + slept + Duration::from_secs(3_600);
-        u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)
+        let mono = self.elapsed() + Duration::from_secs(3_600);
+        u64::try_from(mono.as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// How often a simulated clock and its clones have been read. The machine's clock does not count.
+    #[must_use]
+    pub fn readings(&self) -> u64 {
+        match &self.0 {
+            Source::System(_) => 0,
+            Source::Simulated { readings, .. } => readings.load(Relaxed),
+        }
+    }
+
+    fn elapsed(&self) -> Duration {
+        match &self.0 {
+            Source::System(origin) => since_boot().saturating_sub(*origin),
+            Source::Simulated {
+                origin, readings, ..
+            } => {
+                readings.fetch_add(1, Relaxed);
+                origin.elapsed()
+            }
+        }
     }
 }
 
-/// How long the machine has been suspended since it was booted: the runtime's clock stands still
-/// during that time.
-fn slept() -> Duration {
-    // In this order, a suspension between the two calls is not counted twice.
-    let all = clock_gettime(ClockId::Boottime);
-    let awake = clock_gettime(ClockId::Monotonic);
-    Duration::try_from(all - awake).unwrap_or_default()
+/// Unlike the runtime's clock, this one goes on while the machine is suspended.
+fn since_boot() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
 fn milliseconds(duration: Duration) -> u64 {

@@ -208,7 +208,7 @@ impl<T: Transport> EventLoop<'_, T> {
 
     /// Answers, and pauses briefly where [`rest`] says so.
     async fn rest(&mut self) {
-        let since = self.inbox.clock.mono().saturating_sub(self.sent_at);
+        let since = self.engine.turned().saturating_sub(self.sent_at);
         if let Some(pause) = rest(self.hurried, since, self.engine.tickets_under_way()) {
             self.answer();
             tokio::time::sleep(pause).await;

@@ -227,6 +227,11 @@ impl Handle {
         &self.store
     }
 
+    /// The clock of this node.
+    pub fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
     /// Counters since the process start.
     pub fn stats(&self) -> &Arc<Stats> {
         &self.stats

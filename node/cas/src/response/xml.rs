@@ -4,9 +4,11 @@
 //! attribute, there is no white space around values, and each attribute value has an element of its own. Characters
 //! that XML does not allow are left out of values and encoded in names.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use crate::outcome::{AuthenticationFacts, Failure, Outcome, ProxyOutcome, Success};
+use castor_proto::text::all_bytes;
 
 /// Names of the facts about the authentication; attributes of the user with these names do not replace them.
 pub(super) const FACTS: [&str; 3] = [
@@ -101,8 +103,8 @@ fn element(out: &mut String, indent: &str, name: &str, value: &str) {
 }
 
 pub(super) fn escape(out: &mut String, text: &str) {
-    let is_plain = |byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'&' | b'<' | b'>' | b'"');
-    if text.bytes().all(is_plain) {
+    let is_plain = |byte| matches!(byte, b' '..=b'~') & !matches!(byte, b'&' | b'<' | b'>' | b'"');
+    if all_bytes(text, is_plain) {
         return out.push_str(text);
     }
     for c in text.chars() {
@@ -126,17 +128,17 @@ fn is_xml(c: char) -> bool {
 
 /// An attribute name as the name of an element. A name that XML does not allow becomes `_` and the hexadecimal digits
 /// of its bytes, as Apereo CAS does for names with `:` or `@`.
-fn element_name(name: &str) -> String {
+fn element_name(name: &str) -> Cow<'_, str> {
     let mut chars = name.chars();
     let starts = chars.next().is_some_and(|c| c.is_alphabetic() || c == '_');
     let valid = starts && chars.all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '.'));
     if valid && name.is_ascii() {
-        return name.to_owned();
+        return Cow::Borrowed(name);
     }
     let mut encoded = String::with_capacity(1 + 2 * name.len());
     encoded.push('_');
     for byte in name.bytes() {
         let _ = write!(encoded, "{byte:02x}");
     }
-    encoded
+    Cow::Owned(encoded)
 }

@@ -1,10 +1,14 @@
 //! Writes one event as a line of JSON with Apereo's keys, and masks ticket ids.
 
 use std::borrow::Cow;
+use std::fmt::Display;
+use std::io::Write as _;
 use std::net::IpAddr;
 
 use super::refusal::RecentRefusal;
 use super::{Event, NodeAddress};
+use crate::log_fields::is_escaped;
+use castor_proto::text::all_bytes;
 
 /// Longest `who` and `what`, in characters: a stranger may have typed them.
 const WHO_CHARS_MAX: usize = 256;
@@ -19,14 +23,10 @@ pub(super) struct Fixed(Vec<u8>);
 impl Fixed {
     pub(super) fn new(place: &NodeAddress) -> Self {
         let mut line = Line(Vec::new());
-        line.member(",\"serverIpAddress\":", &address(place.server));
+        line.address(",\"serverIpAddress\":", place.server);
         line.member(",\"node\":", &place.node);
         Self(line.0)
     }
-}
-
-fn address(ip: Option<IpAddr>) -> Cow<'static, str> {
-    ip.map_or(Cow::Borrowed("local"), |ip| Cow::Owned(ip.to_string()))
 }
 
 /// `who` as it is recorded.
@@ -43,15 +43,18 @@ pub(super) fn json(
 ) -> String {
     let what = cut(&event.what, WHAT_CHARS_MAX);
     let mut line = Line(Vec::with_capacity(384 + what.len()));
-    line.member("{\"who\":", &who(event.who.as_deref().unwrap_or(UNKNOWN)));
-    line.member(",\"what\":", &masked(&what));
+    line.member(
+        "{\"who\":",
+        &mask(&cut(event.who.as_deref().unwrap_or(UNKNOWN), WHO_CHARS_MAX)),
+    );
+    line.member(",\"what\":", &mask(&what));
     line.member(",\"action\":", event.action.name());
     line.member(",\"application\":", "CAS");
-    line.member(",\"when\":", &format!("{when:.3}"));
-    line.member(",\"clientIpAddress\":", &address(event.client));
+    line.plain_member(",\"when\":", format_args!("{when:.3}"));
+    line.address(",\"clientIpAddress\":", event.client);
     line.0.extend_from_slice(&fixed.0);
     if let Some(id) = &event.request {
-        line.member(",\"requestId\":", &masked(id));
+        line.member(",\"requestId\":", &mask(id));
     }
     if let Some(refused) = refused {
         line.refusal(refused);
@@ -73,8 +76,26 @@ struct Line(Vec<u8>);
 impl Line {
     fn member(&mut self, key: &str, value: &str) {
         self.0.extend_from_slice(key.as_bytes());
-        // Writing into memory cannot fail.
-        let _ = serde_json::to_writer(&mut self.0, value);
+        if all_bytes(value, |byte| !is_escaped(byte)) {
+            self.0.push(b'"');
+            self.0.extend_from_slice(value.as_bytes());
+            self.0.push(b'"');
+        } else {
+            // Writing into memory cannot fail.
+            let _ = serde_json::to_writer(&mut self.0, value);
+        }
+    }
+
+    /// A member whose value never has to be escaped.
+    fn plain_member(&mut self, key: &str, value: impl Display) {
+        let _ = write!(self.0, "{key}\"{value}\"");
+    }
+
+    fn address(&mut self, key: &str, ip: Option<IpAddr>) {
+        match ip {
+            Some(ip) => self.plain_member(key, ip),
+            None => self.member(key, "local"),
+        }
     }
 
     fn refusal(&mut self, refused: &RecentRefusal) {
@@ -118,7 +139,15 @@ const PREFIXES: [&str; 6] = ["PGTIOU-", "PGT-", "TGT-", "TST-", "ST-", "PT-"];
 
 /// `text` with every ticket id in it masked: `TGT-3-*****abc`.
 pub fn masked(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
+    mask(text).into_owned()
+}
+
+fn mask(text: &str) -> Cow<'_, str> {
+    // Every ticket prefix has this letter.
+    if all_bytes(text, |byte| byte != b'T') {
+        return Cow::Borrowed(text);
+    }
+    let mut out = String::new();
     let bytes = text.as_bytes();
     // The text before `kept` is in `out` already.
     let (mut kept, mut at) = (0, 0);
@@ -136,8 +165,11 @@ pub fn masked(text: &str) -> String {
             at += 1;
         }
     }
+    if kept == 0 {
+        return Cow::Borrowed(text);
+    }
     out.push_str(text.get(kept..).unwrap_or_default());
-    out
+    Cow::Owned(out)
 }
 
 /// Whether a word can begin after this text.

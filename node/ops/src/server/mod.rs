@@ -19,6 +19,6 @@ mod tests;
 
 pub use listener::{Arriving, BindError, Foreign, Listener, Wire, bind};
 pub use metrics::ServerMetrics;
-pub use observe::{RequestMetrics, observe};
+pub use observe::{Observation, RequestMetrics, observe};
 pub use peer::{OnPrimaryPort, Peer, PeerAddress};
 pub use serve::{Limits, Options, Running, run};

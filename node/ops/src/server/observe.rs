@@ -52,6 +52,18 @@ impl RequestMetrics {
         registry.register(Box::new(duration.clone()))?;
         Ok(Self { requests, duration })
     }
+
+    /// Begins to measure a request that has been routed.
+    pub fn start(self, request: &Request) -> Observation {
+        Observation {
+            to: self,
+            started: clock::monotonic(),
+            matched: request.extensions().get::<MatchedPath>().cloned(),
+            method: method_label(request.method()),
+            time_up: request.extensions().get::<TimeUp>().cloned(),
+            code: None,
+        }
+    }
 }
 
 /// Request extension by which the listener marks a request that exceeded its time limit and gets 503.
@@ -70,13 +82,20 @@ impl TimeUp {
 }
 
 /// A running request. It is counted when it ends, even if its time limit ends it.
-struct Observation {
+pub struct Observation {
     to: RequestMetrics,
     started: Instant,
     matched: Option<MatchedPath>,
     method: &'static str,
     time_up: Option<TimeUp>,
     code: Option<StatusCode>,
+}
+
+impl Observation {
+    /// Counts the request with the status of its answer.
+    pub fn finish(mut self, response: &Response) {
+        self.code = Some(response.status());
+    }
 }
 
 impl Drop for Observation {
@@ -101,16 +120,9 @@ impl Drop for Observation {
 
 /// Middleware for [`Router::layer`](axum::Router::layer), with the metrics as its state.
 pub async fn observe(State(to): State<RequestMetrics>, request: Request, next: Next) -> Response {
-    let mut observation = Observation {
-        to,
-        started: clock::monotonic(),
-        matched: request.extensions().get::<MatchedPath>().cloned(),
-        method: method_label(request.method()),
-        time_up: request.extensions().get::<TimeUp>().cloned(),
-        code: None,
-    };
+    let observation = to.start(&request);
     let response = next.run(request).await;
-    observation.code = Some(response.status());
+    observation.finish(&response);
     response
 }
 

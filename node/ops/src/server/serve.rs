@@ -326,24 +326,24 @@ async fn answer(
     peer: Peer,
     options: Arc<Options>,
 ) -> Response {
-    let left = Left::default();
     let (head, body) = request.into_parts();
-    let body = if body.is_end_stream() {
-        Body::empty()
-    } else {
-        Body::new(Lingering::new(body, &head.headers, left.clone()))
+    let left = (!body.is_end_stream()).then(Left::default);
+    let body = match left.clone() {
+        Some(left) => Body::new(Lingering::new(body, &head.headers, left)),
+        None => Body::empty(),
     };
     let mut request = Request::from_parts(head, body);
     request.extensions_mut().insert(peer);
     let time_up = TimeUp::default();
     request.extensions_mut().insert(time_up.clone());
-    let mut work = Box::pin(router.call(request));
-    let answered = tokio::time::timeout(options.limits.request, &mut work).await;
+    let answered = {
+        let work = std::pin::pin!(router.call(request));
+        let answered = tokio::time::timeout(options.limits.request, work).await;
+        answered.inspect_err(|_| time_up.set())
+    };
     let mut response = match answered {
         Ok(Ok(response)) => response,
         Err(_) => {
-            time_up.set();
-            drop(work);
             options
                 .metrics
                 .ended
@@ -358,7 +358,7 @@ async fn answer(
             response
         }
     };
-    if (options.closing)() || left.is_some() {
+    if (options.closing)() || left.is_some_and(|left| left.is_some()) {
         close(&mut response);
     }
     response

@@ -5,8 +5,9 @@
 use castor_api::decisions::{Decision, Rule};
 
 use super::Merging;
+use super::available::Available;
 use super::provider::{CATEGORY, Ground, Provider};
-use crate::attributes::{self, Attributes};
+use crate::attributes::Attributes;
 use crate::official::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID, is_same, plain};
 
 /// The entity attribute with which a service asks for `subject-id` or `pairwise-id`.
@@ -175,7 +176,7 @@ impl Federation {
     /// What a service gets of these attributes. Adds a decision for each ground.
     pub(super) fn of(
         &self,
-        available: &Attributes,
+        available: &Available<'_>,
         provider: &Provider<'_>,
         decisions: &mut Vec<Decision>,
     ) -> Attributes {
@@ -199,7 +200,7 @@ impl Federation {
 
     fn values(
         &self,
-        available: &Attributes,
+        available: &Available<'_>,
         provider: &Provider<'_>,
         name: &str,
         ground: Ground<'_>,
@@ -207,9 +208,7 @@ impl Federation {
         if self.withheld.iter().any(|one| is_same(one, name)) {
             return Err(Ground::hold_back(Rule::Withheld, ""));
         }
-        let mut values = attributes::get(available, name)
-            .unwrap_or_default()
-            .to_vec();
+        let mut values = available.get(name).unwrap_or_default().to_vec();
         let mut lack = Rule::NoValue;
         if name == UNIQUE_CODE && ground.rule == Rule::Category && !values.is_empty() {
             values.retain(|value| {

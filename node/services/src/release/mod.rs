@@ -7,6 +7,7 @@
 //! Policies for SAML applications can also look at their metadata ([`provider`], [`federation`]). They see attributes that are
 //! [`computed`], and give reasons ([`decisions`]).
 
+mod available;
 mod computed;
 mod decisions;
 mod federation;
@@ -17,6 +18,7 @@ mod username;
 use castor_api::decisions::{Decision, Rule};
 use castor_proto::ticket::Principal;
 
+use available::Available;
 pub use federation::{Category, Federation};
 pub use filter::{Filter, FilterRule};
 pub use provider::{CATEGORY, Condition, Provider};
@@ -161,12 +163,12 @@ pub struct Extraction {
 impl Choice {
     fn of(
         &self,
-        available: &Attributes,
+        available: &Available<'_>,
         asked: Recipient<'_>,
         decided: &mut Vec<Decision>,
     ) -> Attributes {
         let mut chosen = Attributes::new();
-        let values = |name: &str| attributes::get(available, name).map(<[String]>::to_vec);
+        let values = |name: &str| available.get(name).map(<[String]>::to_vec);
         match self {
             Self::None | Self::Scope(_) => {}
             Self::AllBut(excluded) => {
@@ -316,7 +318,7 @@ impl Extraction {
 impl ReleasePolicy {
     fn apply(
         &self,
-        available: &Attributes,
+        available: &Available<'_>,
         asked: Recipient<'_>,
         decided: &mut Vec<Decision>,
     ) -> Attributes {
@@ -459,11 +461,7 @@ impl AttributeRelease {
     fn apply(&self, own: &Attributes, asked: Recipient<'_>) -> (Attributes, Vec<Decision>) {
         let (mut released, mut decided) = (Attributes::new(), Vec::new());
         for policy in &self.policies {
-            let mut available = own.clone();
-            available.retain(|(name, _)| !is_hidden(name));
-            for (name, values) in &released {
-                attributes::set(&mut available, name.clone(), values.clone());
-            }
+            let available = Available::new(own, &released);
             let more = policy.apply(&available, asked, &mut decided);
             self.merging.merge(&mut released, more);
         }

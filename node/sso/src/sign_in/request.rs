@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use axum::body::Body;
-use axum::extract::{FromRequest, MatchedPath, Request, State};
+use axum::extract::{FromRequest, MatchedPath, Request};
 use axum::middleware::Next;
 use axum::response::Response;
 
@@ -128,15 +128,15 @@ fn authn_method_of(query: &str) -> Option<String> {
 ///
 /// A request that changes something goes on after its client has disconnected: people close the page while it signs them
 /// out, and a proxy may stop waiting for a validation and ask another node.
-pub async fn identify(State(sso): State<Arc<Sso>>, mut request: Request, next: Next) -> Response {
-    let client = ClientInfo::of(&sso, &request);
+pub async fn identify(sso: &Sso, mut request: Request, next: Next) -> Response {
+    let client = ClientInfo::of(sso, &request);
     let matched = request.extensions().get::<MatchedPath>().cloned();
     let endpoint = matched.as_ref().map_or("other", MatchedPath::as_str);
     // The highest level, so that log lines of every level have the request id.
     let span = tracing::error_span!(
         "request",
-        request_id = %client.request_id,
-        method = %request.method(),
+        request_id = client.request_id.as_str(),
+        method = request.method().as_str(),
         endpoint,
         ticket = tracing::field::Empty,
         reference = tracing::field::Empty,
@@ -149,8 +149,8 @@ pub async fn identify(State(sso): State<Arc<Sso>>, mut request: Request, next: N
         let hand_back = hand_back::status_of(request.headers());
         let method = request.method();
         let serves = sso.serves()
-            || answers_unready(&sso, method, endpoint)
-            || (is_form(&sso, method, endpoint) && sso.serves_soon().await);
+            || answers_unready(sso, method, endpoint)
+            || (is_form(sso, method, endpoint) && sso.serves_soon().await);
         let mut response = if serves {
             let keep = sso.under_way(method, endpoint, request.uri().query());
             request.extensions_mut().insert(client);
@@ -160,7 +160,7 @@ pub async fn identify(State(sso): State<Arc<Sso>>, mut request: Request, next: N
             }
         } else {
             let context = RequestContext {
-                sso: &sso,
+                sso,
                 client: &client,
                 headers: request.headers(),
             };
@@ -262,11 +262,16 @@ struct Finish {
 
 impl Drop for Finish {
     fn drop(&mut self) {
-        let milliseconds = self.started.elapsed().as_secs_f64() * 1000.0;
+        // The fields are computed only if the line is written.
+        let milliseconds = || self.started.elapsed().as_secs_f64() * 1000.0;
         match self.status {
-            Some(status) => tracing::debug!(status = status.as_u16(), milliseconds, "answered"),
+            Some(status) => tracing::debug!(
+                status = status.as_u16(),
+                milliseconds = milliseconds(),
+                "answered"
+            ),
             None => tracing::debug!(
-                milliseconds,
+                milliseconds = milliseconds(),
                 "cut short: the request took too long, or the client disconnected"
             ),
         }

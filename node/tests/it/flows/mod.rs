@@ -3,6 +3,7 @@
 mod backup;
 mod cluster;
 mod codes;
+mod cost;
 mod log;
 mod masks;
 mod members;

@@ -190,7 +190,8 @@ impl Stage {
     pub(crate) fn refresh(&self, keys: &[StoredKey]) {
         let keys: Vec<_> = keys.iter().map(|key| key.to_text().into()).collect();
         for node in &self.cluster.nodes {
-            node.saml.refresh(&keys, &node.sso.services, now());
+            node.saml.set_keys(&keys);
+            node.saml.refresh(&node.sso.services, now());
         }
     }
 

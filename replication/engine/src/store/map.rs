@@ -304,7 +304,7 @@ impl Store {
             let body = Arc::clone(record.body()?);
             Some((body, record.last_used(), record.destroyed()))
         })??;
-        let body = TicketBody::decode(&body).ok()?;
+        let body = TicketBody::decode_stored(&body).ok()?;
         Some(Ticket {
             is_understood: self.understands(&body.fields),
             body,

@@ -5,6 +5,7 @@
 //! kept as it is. Guarantees: unpacking returns the text that was packed. Only the memory of this process has
 //! this form, so any version may change it.
 
+use castor_proto::text::all_bytes;
 use castor_proto::ticket::TicketKind;
 
 /// The character for each value of six bits. The last two do not occur.
@@ -16,6 +17,8 @@ const MIDDLE: usize = 35;
 /// Number of characters in the tag of a node.
 const TAG: usize = 4;
 
+/// Room for them with five tags, in whole groups of four.
+const CHARACTERS_MAX: usize = (MIDDLE + 5 * TAG).next_multiple_of(4);
 /// Length of a sequence, in bytes.
 const SEQUENCE: usize = 3;
 
@@ -36,7 +39,7 @@ impl<'a> Parts<'a> {
         let plain = digits.bytes().all(|b| b.is_ascii_digit());
         let canonical = plain && (digits == "0" || !digits.starts_with('0'));
         let sequence = digits.parse::<u32>().ok()?;
-        let known = |text: &str| text.bytes().all(|b| b.is_ascii_alphanumeric());
+        let known = |text| all_bytes(text, |b| b.is_ascii_alphanumeric());
         let usual = parts.next().is_none()
             && canonical
             && sequence < 1 << (8 * SEQUENCE)
@@ -54,13 +57,13 @@ impl<'a> Parts<'a> {
     }
 }
 
-fn code(character: u8) -> u32 {
+fn code(character: u8) -> u8 {
     let code = match character {
         b'A'..=b'Z' => character - b'A',
         b'a'..=b'z' => character - b'a' + 26,
         _ => character.wrapping_sub(b'0').wrapping_add(52),
     };
-    u32::from(code & 63)
+    code & 63
 }
 
 /// Appends the packed form to `out`. It contains its own length.
@@ -74,19 +77,17 @@ pub(crate) fn pack(text: &str, out: &mut Vec<u8>) {
     };
     out.push(parts.tags | parts.kind << 3);
     out.extend(parts.sequence.to_le_bytes().into_iter().take(SEQUENCE));
-    let (mut held, mut bits) = (0_u32, 0);
-    for character in parts.characters.into_iter().flat_map(str::bytes) {
-        held |= code(character) << bits;
-        bits += 6;
-        while bits >= 8 {
-            out.push(held as u8);
-            held >>= 8;
-            bits -= 8;
-        }
+    let [middle, tags] = parts.characters;
+    let mut characters = [SIX_BITS[0]; CHARACTERS_MAX];
+    characters[..MIDDLE].copy_from_slice(middle.as_bytes());
+    characters[MIDDLE..][..tags.len()].copy_from_slice(tags.as_bytes());
+    let codes = characters.map(code);
+    // Four characters are three bytes.
+    let mut packed = [[0; 3]; CHARACTERS_MAX / 4];
+    for (three, [a, b, c, d]) in packed.iter_mut().zip(codes.as_chunks().0) {
+        *three = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
     }
-    if bits > 0 {
-        out.push(held as u8);
-    }
+    out.extend_from_slice(&packed.as_flattened()[..((MIDDLE + tags.len()) * 6).div_ceil(8)]);
 }
 
 /// The length of the packed id at the start of these bytes; `None` if there is none.
@@ -118,16 +119,15 @@ pub(crate) fn unpack(bytes: &[u8], out: &mut String) {
     out.push('-');
     push_number(u32::from_le_bytes([a, b, c, 0]), out);
     out.push('-');
-    // Three bytes are four characters.
-    let mut characters = [b'?'; 64];
-    for (bytes, four) in packed.chunks(3).zip(characters.chunks_mut(4)) {
-        let word = bytes.iter().rev();
-        let word = word.fold(0, |word, byte| word << 8 | usize::from(*byte));
-        for (at, character) in four.iter_mut().enumerate() {
-            *character = SIX_BITS[(word >> (6 * at)) & 63];
-        }
+    let mut bytes = [0; CHARACTERS_MAX / 4 * 3];
+    let length = packed.len().min(bytes.len());
+    bytes[..length].copy_from_slice(&packed[..length]);
+    let mut characters = [[0; 4]; CHARACTERS_MAX / 4];
+    for (four, [a, b, c]) in characters.iter_mut().zip(bytes.as_chunks().0) {
+        let codes = [*a, a >> 6 | b << 2, b >> 4 | c << 4, c >> 2];
+        *four = codes.map(|code| SIX_BITS[usize::from(code & 63)]);
     }
-    let text = std::str::from_utf8(&characters).unwrap_or_default();
+    let text = std::str::from_utf8(characters.as_flattened()).unwrap_or_default();
     out.push_str(text.get(..MIDDLE).unwrap_or_default());
     out.push('-');
     let tags = text.get(MIDDLE..characters_of(head));

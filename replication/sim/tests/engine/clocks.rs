@@ -248,7 +248,9 @@ fn who_served_alone_with_another_time_goes_on_with_that_of_the_others() {
         world.run_for(SECOND);
         world.heal();
         let is_one = |w: &World| {
-            let times = w.running().map(|(i, node)| node.store.ticket_time(w.mono(i)));
+            let times = w
+                .running()
+                .map(|(i, node)| node.store.ticket_time(w.mono(i)));
             let (low, high) = times.fold((u64::MAX, 0), |(l, h), t| (l.min(t), h.max(t)));
             all_ready(w) && high - low < 2_000
         };

@@ -42,7 +42,7 @@ impl Destination<'_> {
         context.audit(
             Action::ServiceTicketCreated,
             Some(user),
-            format!("{masked} for {}", self.address),
+            [&masked, " for ", self.address].concat(),
         );
     }
 
