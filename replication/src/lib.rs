@@ -9,7 +9,7 @@
 //! # The life of one ticket
 //!
 //! 1. **Login at node A.** [`Handle::create`](driver::Handle::create) joins the session into A's store and appends it to
-//!    A's stream. It returns when B and C have acknowledged the delta.
+//!    A's stream. It returns when B and C have acknowledged the delta, or after one second.
 //! 2. **Redirect at node B.** [`Handle::look_up`](driver::Handle::look_up) reads the session from B's own memory.
 //!    [`Handle::issue`](driver::Handle::issue) chooses a view of three nodes, and returns when two have the service ticket.
 //! 3. **Validation at node C.** [`Handle::claim`](driver::Handle::claim) runs Paxos in that view, usually in one round

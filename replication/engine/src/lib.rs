@@ -55,7 +55,7 @@ pub use consensus::single_use::{Code, Once, Value};
 pub use consensus::vote_recovery::VoteReport;
 pub use input::{Command, GossipMember, Input, NewReusable, NewSingleUse, Now, TicketKeys};
 pub use membership::reachability::{Connectivity, Notice, Quorum, Reachability, Seeds};
-pub use membership::standing::{Stand, Standing};
+pub use membership::standing::{NodeState, Standing};
 pub use membership::upgrade::Upgrade;
 pub use membership::violations::Violation;
 pub use output::{
@@ -310,14 +310,14 @@ impl Engine {
     }
 
     /// Monotonic time of the latest input.
-    pub fn turned(&self) -> Micros {
+    pub fn last_input_at(&self) -> Micros {
         self.now.mono
     }
 
     /// Whether this node can finish requests that began on another one: it is ready as in
     /// [`Engine::is_ready`], or draining.
     pub fn is_serving(&self) -> bool {
-        self.in_service() && self.clock.is_sound()
+        self.in_service() && self.clock.is_synchronised()
     }
 
     /// The phase of this node.
@@ -327,7 +327,7 @@ impl Engine {
 
     /// Whether this node takes requests: it is bootstrapped, not draining, and knows the ticket time.
     pub fn is_ready(&self) -> bool {
-        self.phase == Phase::Ready && !self.fenced && self.clock.is_sound()
+        self.phase == Phase::Ready && !self.fenced && self.clock.is_synchronised()
     }
 
     fn on_command(&mut self, number: u64, command: Command) {

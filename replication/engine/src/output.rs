@@ -133,7 +133,7 @@ pub struct PeerStatus {
     pub rtt: Option<u64>,
 }
 
-/// Progress of the bootstrap an empty node.
+/// Progress of the bootstrap of an empty node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct BootstrapStatus {
     /// Number of shards received, of 256.
@@ -298,7 +298,7 @@ pub enum Event {
     },
     /// Another ticket time wins, because more nodes have it or it has lasted longer. This engine must start
     /// again with it.
-    Outlasted,
+    ClockOverruled,
     /// Dates have followed the clocks of most hosts, or this host's clock differs from them.
     ClockStep {
         /// Milliseconds; positive if the clock went ahead.

@@ -19,8 +19,8 @@ use shuttle::{Runner, thread};
 
 use crate::store::expiry::ExpiryIndex;
 use crate::{
-    ClaimOutcome, Command, Config, Engine, Input, NewReusable, NewSingleUse, Now, Output, Reply,
-    Stand, Standing, Stats, Store, TicketKeys,
+    ClaimOutcome, Command, Config, Engine, Input, NewReusable, NewSingleUse, NodeState, Now,
+    Output, Reply, Standing, Stats, Store, TicketKeys,
 };
 
 /// How many schedules of each kind a test tries.
@@ -204,9 +204,9 @@ fn an_entry_whose_end_moves_while_it_is_forgotten_is_kept() {
 }
 
 /// The node is never both ready and serving. No reader may see it so.
-fn changing_stand(read: fn(&Standing) -> Stand) {
+fn changing_stand(read: fn(&Standing) -> NodeState) {
     let standing = Arc::new(Standing::new(0));
-    let stand = |phase, serving, at| Stand { phase, serving, at };
+    let stand = |phase, serving, at| NodeState { phase, serving, at };
     standing.set(stand(Phase::Ready, false, 1));
     let sets = {
         let standing = Arc::clone(&standing);
@@ -229,7 +229,7 @@ fn a_stand_is_of_one_moment() {
     dies("phase and readiness read one after the other", || {
         changing_stand(|standing| {
             let phase = standing.get().phase;
-            Stand {
+            NodeState {
                 phase,
                 ..standing.get()
             }

@@ -42,7 +42,7 @@ counters! {
     comparisons,
     /// Buckets whose tickets this node has listed for a peer.
     buckets_listed,
-    /// Tickets that still differed at the second look of a digest round.
+    /// Tickets that still differed at the recheck of a digest round.
     round_repairs,
     /// Digest rounds that finished their first look.
     rounds,

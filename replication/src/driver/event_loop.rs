@@ -17,7 +17,7 @@ use super::inbox::{Inbox, ticket_keys};
 use super::transport::{NetEvent, Transport};
 use super::{log, notices};
 use crate::engine::{
-    Command, Engine, Event, HostClock, Input, Micros, Output, PAUSE, Reply, Stand,
+    Command, Engine, Event, HostClock, Input, Micros, NodeState, Output, PAUSE, Reply,
 };
 
 /// Most inputs per turn before outputs are sent, so that a flood of one kind cannot starve the
@@ -208,7 +208,7 @@ impl<T: Transport> EventLoop<'_, T> {
 
     /// Answers, and pauses briefly where [`rest`] says so.
     async fn rest(&mut self) {
-        let since = self.engine.turned().saturating_sub(self.sent_at);
+        let since = self.inbox.clock.mono().saturating_sub(self.sent_at);
         if let Some(pause) = rest(self.hurried, since, self.engine.tickets_under_way()) {
             self.answer();
             tokio::time::sleep(pause).await;
@@ -382,10 +382,10 @@ impl<T: Transport> EventLoop<'_, T> {
     /// reads it here.
     fn show(&mut self) {
         let before = self.inbox.shared.standing.get();
-        let stand = Stand {
+        let stand = NodeState {
             phase: self.engine.phase(),
             serving: self.engine.is_serving(),
-            at: self.engine.turned(),
+            at: self.engine.last_input_at(),
         };
         self.inbox.shared.standing.set(stand);
         if stand.serving != before.serving || stand.at.saturating_sub(before.at) >= PAUSE {
@@ -442,7 +442,7 @@ impl<T: Transport> EventLoop<'_, T> {
             Event::Upgrade(upgrade) => self.transport.set_upgrade(upgrade),
             Event::Notice(notice) => notices::publish(&self.inbox.shared.board, notice),
             Event::Reachability(now) => self.inbox.show_reachability(now),
-            Event::Outlasted => self.outlasted = true,
+            Event::ClockOverruled => self.outlasted = true,
             Event::Drained => self
                 .inbox
                 .progress

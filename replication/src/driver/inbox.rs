@@ -22,7 +22,7 @@ use super::metrics::Metrics;
 use super::reach_metrics::ReachMetrics;
 use super::{Parts, StartError};
 use crate::engine::{
-    Config, Engine, Reachability, Stand, Standing, Stats, Store, TicketKeys, Tuning,
+    Config, Engine, NodeState, Reachability, Standing, Stats, Store, TicketKeys, Tuning,
 };
 
 /// Requests that wait for the event loop; further ones are refused.
@@ -114,7 +114,7 @@ impl Inbox {
         self.config.hold = false;
         self.config.first_start = false;
         self.config.may_start_alone |= self.progress.borrow().bootstrapped;
-        self.shared.standing.set(Stand {
+        self.shared.standing.set(NodeState {
             phase: Phase::Empty,
             serving: false,
             at: self.clock.mono(),

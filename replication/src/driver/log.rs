@@ -117,7 +117,7 @@ pub(super) fn event(event: &Event) {
         } => {
             tracing::info!(%peer.node, received, sent, "repaired");
         }
-        Event::Outlasted
+        Event::ClockOverruled
         | Event::Refused { .. }
         | Event::Acknowledged { .. }
         | Event::Notice(_)

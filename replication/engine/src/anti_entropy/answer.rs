@@ -21,8 +21,8 @@ impl Engine {
     pub(crate) fn on_round_request(&mut self, from: &Member, rpc: u64, asked: &DigestsWanted) {
         let digests = match asked {
             DigestsWanted::Shards(first) => {
-                let edge = self.hash_tree().edge().from(*first);
-                Digested::Shards(edge.bucket(), self.indexed.digests().shards(edge))
+                let cutoff = self.hash_tree().cutoff().from(*first);
+                Digested::Shards(cutoff.bucket(), self.indexed.digests().shards(cutoff))
             }
             DigestsWanted::Buckets(parts) => {
                 Digested::Buckets(self.hash_tree().list_buckets(parts))
@@ -58,7 +58,7 @@ impl HashTree<'_> {
             let mut digests: Vec<_> = self
                 .indexed
                 .digests()
-                .buckets(of.shard, of.bucket, self.edge())
+                .buckets(of.shard, of.bucket, self.cutoff())
                 .take(room + 1)
                 .collect();
             let more = digests.len() > room;
@@ -101,14 +101,14 @@ impl HashTree<'_> {
                 by_shard.entry(part.shard).or_default().push(part);
             }
         }
-        let edge = self.edge();
+        let cutoff = self.cutoff();
         let mut all = Vec::new();
         for (shard, parts) in by_shard {
             let mut found: BTreeMap<u32, Vec<(TicketKey, u128)>> =
                 parts.iter().map(|part| (part.bucket, Vec::new())).collect();
             for (key, end, digest) in self.store.shard_keys(shard) {
                 if let Some(pairs) = found.get_mut(&bucket_of(end))
-                    && !edge.leaves_out(end)
+                    && !cutoff.leaves_out(end)
                 {
                     pairs.push((key, digest));
                 }

@@ -10,7 +10,7 @@ use castor_proto::rounds::{Digested, DigestsWanted};
 use castor_proto::ticket::TicketKey;
 
 use crate::anti_entropy::descent::{Descent, Difference};
-use crate::anti_entropy::losses::Places;
+use crate::anti_entropy::losses::Positions;
 use crate::config::Micros;
 use crate::membership::peers::{Gossip, Peer};
 use crate::timers::Timer;
@@ -38,7 +38,7 @@ pub(crate) struct CompareOp {
     /// How many gaps the peer's stream had left when the comparison began. It closes them.
     gaps_of_peer: u64,
     /// How far the peer had the streams of lost members, if the comparison is only for them (rule 27).
-    places: Option<Places>,
+    places: Option<Positions>,
 }
 
 impl CompareOp {
@@ -152,7 +152,7 @@ impl Engine {
         // refused.
         let whole = gap.is_some() || !self.bootstrap.is_done();
         let first = if whole {
-            self.hash_tree().edge().bucket()
+            self.hash_tree().cutoff().bucket()
         } else {
             self.hash_tree().first_with(peer)
         };
@@ -163,8 +163,8 @@ impl Engine {
     }
 
     /// Fetches what a peer has more of the streams of lost members (rule 27).
-    pub(crate) fn catch_up_with(&mut self, peer: &Member, places: Places) {
-        let mut op = CompareOp::new(Descent::patient(
+    pub(crate) fn catch_up_with(&mut self, peer: &Member, places: Positions) {
+        let mut op = CompareOp::new(Descent::deferred(
             peer.clone(),
             self.hash_tree().first_with(peer),
         ));

@@ -23,8 +23,8 @@ impl Engine {
     pub(crate) fn on_compare_request(&mut self, from: &Member, rpc: u64, mine: Compare) {
         let theirs = match mine {
             Compare::Shards(first, _) => {
-                let edge = self.hash_tree().edge().from(first);
-                Compare::Shards(first, self.indexed.digests().shards(edge))
+                let cutoff = self.hash_tree().cutoff().from(first);
+                Compare::Shards(first, self.indexed.digests().shards(cutoff))
             }
             Compare::Buckets(shards) => {
                 let mut total = 0;
@@ -36,7 +36,7 @@ impl Engine {
                     let buckets: Vec<_> = self
                         .indexed
                         .digests()
-                        .buckets(shard, 0, self.hash_tree().edge())
+                        .buckets(shard, 0, self.hash_tree().cutoff())
                         .collect();
                     total += buckets.len();
                     own.push((shard, buckets));
@@ -52,7 +52,7 @@ impl Engine {
 impl HashTree<'_> {
     /// Keys and digests of some buckets: as many whole buckets as fit, at least one.
     fn pairs_of(&self, buckets: &[BucketPairs]) -> Vec<BucketPairs> {
-        let edge = self.edge();
+        let cutoff = self.cutoff();
         let mut pairs = Vec::new();
         let mut total = 0;
         // The buckets are sorted by shard, so each shard is searched once.
@@ -61,7 +61,7 @@ impl HashTree<'_> {
             if walked.as_ref().is_none_or(|(known, _)| known != shard) {
                 let mut sorted = ByBucket::new();
                 let held = self.store.shard_keys(*shard).into_iter();
-                for (key, end, digest) in held.filter(|(_, end, _)| !edge.leaves_out(*end)) {
+                for (key, end, digest) in held.filter(|(_, end, _)| !cutoff.leaves_out(*end)) {
                     sorted
                         .entry(bucket_of(end))
                         .or_default()

@@ -18,7 +18,7 @@ use castor_proto::ticket::TicketKey;
 
 use crate::Engine;
 use crate::anti_entropy::answer::WALKS_MAX;
-use crate::anti_entropy::digests::Edges;
+use crate::anti_entropy::digests::Cutoffs;
 use crate::anti_entropy::recent::{IN_FLIGHT, Span};
 use crate::config::Micros;
 
@@ -36,7 +36,7 @@ pub(crate) struct Descent {
     /// Whether nothing is left out, however much the clocks differ.
     whole: bool,
     /// Whether it leaves out shards that differ only by changes in flight.
-    patient: bool,
+    deferred: bool,
     wait: Option<Wait>,
     shards: VecDeque<ShardFrom>,
     buckets: VecDeque<BucketFrom>,
@@ -76,7 +76,7 @@ impl Descent {
             peer,
             first,
             whole,
-            patient: false,
+            deferred: false,
             wait: None,
             shards: VecDeque::new(),
             buckets: VecDeque::new(),
@@ -87,9 +87,9 @@ impl Descent {
 
     /// A descent that first waits for the changes in flight. It finds all that the peer has and this node lacks, but not
     /// what the peer lacks of the latest changes.
-    pub(crate) fn patient(peer: Member, first: u32) -> Self {
+    pub(crate) fn deferred(peer: Member, first: u32) -> Self {
         Self {
-            patient: true,
+            deferred: true,
             ..Self::new(peer, first, false)
         }
     }
@@ -227,13 +227,13 @@ impl HashTree<'_> {
             let differs = (mine != theirs).then_some(Difference { key, mine, theirs });
             in_use.entry(key.shard()).or_default().extend(differs);
         }
-        let edges = self.edges_for(descent);
+        let cutoffs = self.cutoffs_for(descent);
         descent.shards.retain(|ShardFrom { shard, .. }| {
             let theirs = wait.shards.get(usize::from(*shard)).copied().unwrap_or(0);
             let explains = |span| {
                 self.indexed
                     .digests()
-                    .explains(*shard, theirs, &edges, &span)
+                    .explains(*shard, theirs, &cutoffs, &span)
             };
             let changes = changes.get(shard).into_iter().flatten().copied();
             if explains(Span::of(changes.clone())) {
@@ -268,13 +268,13 @@ impl HashTree<'_> {
         }
     }
 
-    /// The edges that may explain a difference. If the clocks differ and nothing may be left out, there are
+    /// The cutoffs that may explain a difference. If the clocks differ and nothing may be left out, there are
     /// none: a ticket that the peer calls ended may be one that it never had.
-    fn edges_for(&self, descent: &Descent) -> Edges {
+    fn cutoffs_for(&self, descent: &Descent) -> Cutoffs {
         let apart = self.clock.offset(&descent.peer.node).unwrap_or(0);
         let is_apart = apart.unsigned_abs() > self.config.tolerance_ms;
         let offset = if descent.whole && is_apart { 0 } else { apart };
-        self.edges_around(offset, descent.first)
+        self.cutoffs_around(offset, descent.first)
     }
 
     fn on_shard_digests(&self, descent: &mut Descent, first: u32, theirs: Vec<u128>) -> bool {
@@ -286,9 +286,9 @@ impl HashTree<'_> {
             descent.first = first;
         }
         let first = descent.first;
-        let edges = self.edges_for(descent);
-        let shards = self.indexed.digests().differing_shards(&theirs, &edges);
-        if descent.patient && !shards.is_empty() {
+        let cutoffs = self.cutoffs_for(descent);
+        let shards = self.indexed.digests().differing_shards(&theirs, &cutoffs);
+        if descent.deferred && !shards.is_empty() {
             descent.wait = Some(self.wait_for(&shards, theirs));
         }
         let from = |shard| ShardFrom {
@@ -302,7 +302,7 @@ impl HashTree<'_> {
     fn on_bucket_digests(&self, descent: &mut Descent, told: Vec<BucketDigests>) -> bool {
         let mut asked = std::mem::take(&mut descent.asked_shards);
         let before = asked.len();
-        let edges = self.edges_for(descent);
+        let cutoffs = self.cutoffs_for(descent);
         for part in told {
             let Some(at) = asked.iter().position(|of| *of == part.of) else {
                 return false;
@@ -315,7 +315,7 @@ impl HashTree<'_> {
             let differ =
                 self.indexed
                     .digests()
-                    .differing_buckets(shard, range, &part.digests, &edges);
+                    .differing_buckets(shard, range, &part.digests, &cutoffs);
             let of = |bucket| BucketFrom {
                 shard,
                 bucket,

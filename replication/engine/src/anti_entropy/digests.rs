@@ -3,9 +3,9 @@
 //! A digest is the XOR of the digests of whole entries, so it can be updated in place, and the order does not
 //! matter. A bucket has the tickets that expire within the same five minutes.
 //!
-//! Each node deletes ended tickets at a moment of its own. So a comparison starts at an [`Edge`], exact to
+//! Each node deletes ended tickets at a moment of its own. So a comparison starts at a [`Cutoff`], exact to
 //! two seconds, and ignores what ends before it. For this, buckets that end soon also have digests for slots
-//! of two seconds. Two nodes never have quite the same edge, so a digest matches if it fits any edge that the
+//! of two seconds. Two nodes never have quite the same cutoff, so a digest matches if it fits any cutoff that the
 //! peer may have.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,9 +38,9 @@ fn slot_of(hard_expiry: TicketTime) -> u32 {
 
 /// Tickets that end before this slot are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Edge(u32);
+pub(crate) struct Cutoff(u32);
 
-impl Edge {
+impl Cutoff {
     /// Nothing is ignored.
     pub(crate) const NONE: Self = Self(0);
 
@@ -70,20 +70,20 @@ impl Edge {
     }
 }
 
-/// The edges that a peer may have, the most likely one first.
-pub(crate) struct Edges(Vec<Edge>);
+/// The cutoffs that a peer may have, the most likely one first.
+pub(crate) struct Cutoffs(Vec<Cutoff>);
 
-impl Edges {
+impl Cutoffs {
     /// For a peer whose clock is between these two moments, starting at this bucket or later.
     pub(crate) fn between(earliest: TicketTime, latest: TicketTime, bucket: u32) -> Self {
         let slots = slot_of(earliest)..=slot_of(latest);
-        let mut edges: Vec<Edge> = slots.rev().map(|slot| Edge(slot).from(bucket)).collect();
-        edges.dedup();
-        Self(edges)
+        let mut cutoffs: Vec<Cutoff> = slots.rev().map(|slot| Cutoff(slot).from(bucket)).collect();
+        cutoffs.dedup();
+        Self(cutoffs)
     }
 
-    fn fit(&self, holds: impl Fn(Edge) -> bool) -> bool {
-        self.0.iter().any(|edge| holds(*edge))
+    fn fit(&self, holds: impl Fn(Cutoff) -> bool) -> bool {
+        self.0.iter().any(|cutoff| holds(*cutoff))
     }
 }
 
@@ -124,25 +124,25 @@ impl Shard {
         }
     }
 
-    /// The digest of what is ignored in the edge's own bucket.
-    fn ended(&self, edge: Edge) -> u128 {
-        let first = edge.bucket().saturating_mul(SLOTS);
-        let ended = self.slots.range(first..edge.0);
+    /// The digest of what is ignored in the cutoff's own bucket.
+    fn ended(&self, cutoff: Cutoff) -> u128 {
+        let first = cutoff.bucket().saturating_mul(SLOTS);
+        let ended = self.slots.range(first..cutoff.0);
         ended.fold(0, |sum, (_, digest)| sum ^ digest)
     }
 
-    fn from(&self, edge: Edge) -> u128 {
+    fn from(&self, cutoff: Cutoff) -> u128 {
         // Only few buckets are ignored: those that ended just now.
-        let before = self.buckets.range(..edge.bucket());
+        let before = self.buckets.range(..cutoff.bucket());
         let before = before.fold(0, |sum, (_, (digest, _))| sum ^ digest);
-        self.total ^ before ^ self.ended(edge)
+        self.total ^ before ^ self.ended(cutoff)
     }
 
-    fn bucket(&self, bucket: u32, edge: Edge) -> u128 {
+    fn bucket(&self, bucket: u32, cutoff: Cutoff) -> u128 {
         let whole = self.buckets.get(&bucket).map_or(0, |(digest, _)| *digest);
-        match bucket.cmp(&edge.bucket()) {
+        match bucket.cmp(&cutoff.bucket()) {
             std::cmp::Ordering::Less => 0,
-            std::cmp::Ordering::Equal => whole ^ self.ended(edge),
+            std::cmp::Ordering::Equal => whole ^ self.ended(cutoff),
             std::cmp::Ordering::Greater => whole,
         }
     }
@@ -170,22 +170,28 @@ impl Digests {
     }
 
     /// The digest of each shard.
-    pub(crate) fn shards(&self, edge: Edge) -> Vec<u128> {
-        self.shards.iter().map(|shard| shard.from(edge)).collect()
+    pub(crate) fn shards(&self, cutoff: Cutoff) -> Vec<u128> {
+        self.shards.iter().map(|shard| shard.from(cutoff)).collect()
     }
 
-    /// The shards that differ from the peer's digests, whichever edge it has.
-    pub(crate) fn differing_shards(&self, theirs: &[u128], edges: &Edges) -> Vec<u8> {
+    /// The shards that differ from the peer's digests, whichever cutoff it has.
+    pub(crate) fn differing_shards(&self, theirs: &[u128], cutoffs: &Cutoffs) -> Vec<u8> {
         let both = self.shards.iter().zip(theirs).zip(0..=255u8);
         let differ =
-            both.filter(|((mine, theirs), _)| !edges.fit(|edge| mine.from(edge) == **theirs));
+            both.filter(|((mine, theirs), _)| !cutoffs.fit(|cutoff| mine.from(cutoff) == **theirs));
         differ.map(|(_, shard)| shard).collect()
     }
 
-    /// Whether these changes explain how a shard differs from the peer's digest, whichever edge it has.
-    pub(crate) fn explains(&self, shard: u8, theirs: u128, edges: &Edges, changes: &Span) -> bool {
+    /// Whether these changes explain how a shard differs from the peer's digest, whichever cutoff it has.
+    pub(crate) fn explains(
+        &self,
+        shard: u8,
+        theirs: u128,
+        cutoffs: &Cutoffs,
+        changes: &Span,
+    ) -> bool {
         let mine = self.shards.get(usize::from(shard));
-        mine.is_some_and(|mine| edges.fit(|edge| changes.contains(mine.from(edge) ^ theirs)))
+        mine.is_some_and(|mine| cutoffs.fit(|cutoff| changes.contains(mine.from(cutoff) ^ theirs)))
     }
 
     /// The digests of the buckets of one shard, starting at `first`.
@@ -193,24 +199,24 @@ impl Digests {
         &self,
         shard: u8,
         first: u32,
-        edge: Edge,
+        cutoff: Cutoff,
     ) -> impl Iterator<Item = (u32, u128)> {
         let shard = self.shards.get(usize::from(shard));
-        let first = first.max(edge.bucket());
+        let first = first.max(cutoff.bucket());
         let buckets = shard.into_iter().flat_map(move |shard| {
             let buckets = shard.buckets.range(first..);
-            buckets.map(move |(bucket, _)| (*bucket, shard.bucket(*bucket, edge)))
+            buckets.map(move |(bucket, _)| (*bucket, shard.bucket(*bucket, cutoff)))
         });
         buckets.filter(|(_, digest)| *digest != 0)
     }
 
-    /// The buckets of a shard, within a range, that differ from the peer's digests, whichever edge it has.
+    /// The buckets of a shard, within a range, that differ from the peer's digests, whichever cutoff it has.
     pub(crate) fn differing_buckets(
         &self,
         shard: u8,
         (first, last): (u32, u32),
         theirs: &[(u32, u128)],
-        edges: &Edges,
+        cutoffs: &Cutoffs,
     ) -> Vec<u32> {
         let Some(shard) = self.shards.get(usize::from(shard)) else {
             return Vec::new();
@@ -224,7 +230,7 @@ impl Digests {
         let all: BTreeSet<u32> = mine.chain(told).collect();
         let differs = |bucket: &u32| {
             let theirs = theirs.get(bucket).copied().unwrap_or(0);
-            !edges.fit(|edge| shard.bucket(*bucket, edge) == theirs)
+            !cutoffs.fit(|cutoff| shard.bucket(*bucket, cutoff) == theirs)
         };
         all.into_iter().filter(differs).collect()
     }

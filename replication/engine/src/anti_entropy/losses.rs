@@ -1,7 +1,7 @@
 //! What a node does when it loses a peer (rule 27): it asks the others how far they had applied the stream of the lost one, and
 //! compares only with one that had applied more.
 //!
-//! Guarantees: a node that names a place in a stream has every change up to there. Where no place is known, here or at a peer, the
+//! Guarantees: a node that names a position in a stream has every change up to there. Where no place is known, here or at a peer, the
 //! two compare as after any break.
 
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ const GATHER: Micros = 20 * MS;
 const AGAIN: Micros = 1_500 * MS;
 
 /// For some members, how far their streams are applied.
-pub(crate) type Places = Vec<(Member, u64)>;
+pub(crate) type Positions = Vec<(Member, u64)>;
 
 #[derive(Default)]
 pub(crate) struct Losses {
@@ -39,7 +39,7 @@ pub(crate) struct Losses {
     unasked: Vec<Member>,
     inquiries: Ops<Inquiry>,
     /// What each peer has answered, until this node has as much.
-    answers: BTreeMap<Member, Places>,
+    answers: BTreeMap<Member, Positions>,
 }
 
 struct Loss {
@@ -62,8 +62,8 @@ impl Losses {
     }
 
     /// A comparison with a peer has ended, so this node has all that the peer had before it.
-    pub(crate) fn reach(&mut self, places: &Places) {
-        for (member, place) in places {
+    pub(crate) fn reach(&mut self, positions: &Positions) {
+        for (member, place) in positions {
             if let Some(loss) = self.lost.iter_mut().find(|loss| loss.member == *member) {
                 loss.applied = loss.applied.map(|own| own.max(*place));
             }
@@ -80,7 +80,7 @@ impl Losses {
         }
     }
 
-    /// How many changes of a lost member this node lacks up to a place.
+    /// How many changes of a lost member this node lacks up to a position.
     fn lacks(&self, peers: &Peers, lost: &Member, place: u64) -> u64 {
         let is_lost = self.members().any(|member| member == lost);
         let own = self.applied_of(peers, lost).filter(|_| is_lost);
@@ -137,7 +137,7 @@ impl Engine {
         self.ask_about(&about);
     }
 
-    /// Asks about all streams that are still lost, and whose place is known.
+    /// Asks about all streams that are still lost, and whose position is known.
     pub(crate) fn inquire_again(&mut self) {
         let lost = self.losses.members();
         let known = lost.filter(|lost| self.losses.applied_of(&self.peers, lost).is_some());
@@ -181,9 +181,9 @@ impl Engine {
         for lost in inquiry.about {
             match position.of(&lost) {
                 Some(place) => {
-                    let places = self.losses.answers.entry(from.clone()).or_default();
-                    places.retain(|(member, _)| *member != lost);
-                    places.push((lost, place));
+                    let positions = self.losses.answers.entry(from.clone()).or_default();
+                    positions.retain(|(member, _)| *member != lost);
+                    positions.push((lost, place));
                 }
                 // An older release names no lost members, and no node names a stream with an open gap.
                 None => self.repair_with(from),
@@ -208,18 +208,18 @@ impl Engine {
     /// Compares with one of the peers that are furthest ahead. One at a time, because the first mostly brings everything.
     fn catch_up(&mut self) {
         let mut answers = std::mem::take(&mut self.losses.answers);
-        answers.retain(|peer, places| {
-            places.retain(|(lost, place)| self.losses.lacks(&self.peers, lost, *place) > 0);
-            !places.is_empty() && self.peers.exact(peer).is_some_and(Peer::is_reachable)
+        answers.retain(|peer, positions| {
+            positions.retain(|(lost, place)| self.losses.lacks(&self.peers, lost, *place) > 0);
+            !positions.is_empty() && self.peers.exact(peer).is_some_and(Peer::is_reachable)
         });
         self.losses.answers = answers;
         if self.losses.answers.is_empty() || self.is_catching_up() || !self.bootstrap.is_done() {
             return;
         }
         let mut leads = Vec::new();
-        for (peer, places) in &self.losses.answers {
+        for (peer, positions) in &self.losses.answers {
             if !self.is_comparing(peer) {
-                let lacks = places
+                let lacks = positions
                     .iter()
                     .map(|(lost, at)| self.losses.lacks(&self.peers, lost, *at));
                 // Chance decides among equals, so that not all nodes turn to the same one.
@@ -228,9 +228,9 @@ impl Engine {
             }
         }
         if let Some((.., peer)) = leads.into_iter().max()
-            && let Some(places) = self.losses.answers.remove(&peer)
+            && let Some(positions) = self.losses.answers.remove(&peer)
         {
-            self.catch_up_with(&peer, places);
+            self.catch_up_with(&peer, positions);
         }
     }
 }

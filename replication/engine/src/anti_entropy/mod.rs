@@ -3,7 +3,7 @@
 //! The tree has three levels: 256 shards, buckets of five minutes by expiry, and tickets. Two nodes descend only where
 //! their digests differ, and exchange those entries in both directions.
 //!
-//! **Invariant.** A finished comparison leaves both nodes with everything that either had when it began (rule 19).
+//! **Invariant.** A full comparison leaves both nodes with everything that either had when it began (rule 19).
 //!
 //! **Differences.**
 //! - A digest is the XOR of keyed hashes, so a join updates it in place.

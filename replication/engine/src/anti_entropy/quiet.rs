@@ -25,7 +25,7 @@ impl Engine {
                 && peer.phase == Some(Phase::Ready)
         };
         self.phase != Phase::Ready
-            || !self.clock.is_sound()
+            || !self.clock.is_synchronised()
             || self
                 .peers
                 .iter()

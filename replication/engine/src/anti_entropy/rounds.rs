@@ -8,7 +8,7 @@
 //! unchanged, each node has applied everything that the other had applied at the first look, the clocks
 //! agree, and neither node has seen a break, a death or a repair for a while.
 //!
-//! Limits: one first look and one second look at a time, [`WALKS_PER_SECOND`] shards searched in a second,
+//! Limits: one first look and one recheck at a time, [`WALKS_PER_SECOND`] shards searched in a second,
 //! and at most [`limits::DIGEST_KEYS_MAX`] suspected tickets for each peer. A later round, which starts at
 //! another shard, finds the rest.
 
@@ -29,8 +29,8 @@ use crate::{Engine, Event, MS, stats};
 /// Time between the starts of two rounds.
 const INTERVAL: Micros = 1_000 * MS;
 
-/// Time between the first and the second look.
-const SECOND_LOOK: Micros = 2_000 * MS;
+/// Time between the first look and the recheck.
+const RECHECK_AFTER: Micros = 2_000 * MS;
 
 /// Most shards whose tickets are searched in a second. A question for buckets counts as one.
 const WALKS_PER_SECOND: usize = 32;
@@ -39,7 +39,7 @@ const WALKS_PER_SECOND: usize = 32;
 #[derive(Default)]
 pub(crate) struct Rounds {
     look: Option<Look>,
-    second: Option<SecondLook>,
+    second: Option<Recheck>,
     suspected: BTreeMap<Member, Suspicion>,
     /// How many shards may still be searched in this second.
     left: usize,
@@ -64,7 +64,7 @@ struct Look {
     suspects: Vec<Difference>,
 }
 
-/// Tickets that differ, for the second look.
+/// Tickets that differ, for the recheck.
 struct Suspicion {
     began: Micros,
     seen: Micros,
@@ -73,7 +73,7 @@ struct Suspicion {
     suspects: Vec<Difference>,
 }
 
-struct SecondLook {
+struct Recheck {
     peer: Member,
     awaited: Awaited,
     suspicion: Suspicion,
@@ -107,7 +107,7 @@ impl Engine {
         if !self.bootstrap.is_done() || self.fenced {
             return;
         }
-        self.look_again();
+        self.start_recheck();
         if self.rounds.look.is_some() {
             self.resume_round();
         } else {
@@ -140,7 +140,7 @@ impl Engine {
         if let Some(peer) = fit.into_iter().nth(at) {
             let first = self.hash_tree().first_with(&peer);
             let look = Look {
-                descent: Descent::patient(peer, first),
+                descent: Descent::deferred(peer, first),
                 began: self.now.mono,
                 awaited: None,
                 theirs: Vec::new(),
@@ -171,10 +171,10 @@ impl Engine {
         told: Digested,
     ) {
         let pairs = |awaited: &Awaited| awaited.rpc == rpc;
-        let second = |second: &mut SecondLook| second.peer == *from && pairs(&second.awaited);
+        let second = |second: &mut Recheck| second.peer == *from && pairs(&second.awaited);
         if let Some(second) = self.rounds.second.take_if(second) {
             if let Digested::States(theirs) = told {
-                self.on_second_look_reply(second, &position, &theirs);
+                self.on_recheck_reply(second, &position, &theirs);
             }
             return;
         }
@@ -229,12 +229,12 @@ impl Engine {
         self.rounds.suspected.insert(look.descent.peer, suspicion);
     }
 
-    /// Takes the second look at the tickets of one peer that differed two seconds ago.
-    fn look_again(&mut self) {
+    /// Takes the recheck at the tickets of one peer that differed two seconds ago.
+    fn start_recheck(&mut self) {
         if self.rounds.second.is_some() {
             return;
         }
-        let due = self.now.mono.saturating_sub(SECOND_LOOK);
+        let due = self.now.mono.saturating_sub(RECHECK_AFTER);
         let mut suspected = self.rounds.suspected.iter();
         let Some((peer, _)) = suspected.find(|(_, suspicion)| suspicion.seen <= due) else {
             return;
@@ -245,14 +245,14 @@ impl Engine {
         };
         let keys = suspicion.suspects.iter().map(|suspect| suspect.key);
         let awaited = self.ask_for_round(&peer, DigestsWanted::States(keys.collect()));
-        self.rounds.second = Some(SecondLook {
+        self.rounds.second = Some(Recheck {
             peer,
             awaited,
             suspicion,
         });
     }
 
-    fn on_second_look_reply(&mut self, second: SecondLook, position: &Position, theirs: &[u128]) {
+    fn on_recheck_reply(&mut self, second: Recheck, position: &Position, theirs: &[u128]) {
         let (peer, suspicion) = (second.peer, second.suspicion);
         if theirs.len() != suspicion.suspects.len() {
             return;

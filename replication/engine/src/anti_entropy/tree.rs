@@ -3,7 +3,7 @@
 use castor_proto::ids::{Member, TicketTime};
 use castor_proto::ticket::TicketKey;
 
-use crate::anti_entropy::digests::{Edge, Edges, bucket_of};
+use crate::anti_entropy::digests::{Cutoff, Cutoffs, bucket_of};
 use crate::clock::ticket_time::Clock;
 use crate::store::indexed::IndexedStore;
 use crate::{Config, Engine, MS, Micros, Now, Store};
@@ -11,7 +11,7 @@ use crate::{Config, Engine, MS, Micros, Now, Store};
 /// How long to wait for an answer before a round is given up.
 pub(crate) const ANSWER_TIMEOUT: Micros = 3_000 * MS;
 
-/// A ticket is left out of second looks if its idle limit is this near, milliseconds: two clocks delete it at
+/// A ticket is left out of rechecks if its idle limit is this near, milliseconds: two clocks delete it at
 /// different moments.
 const NEAR_IDLE_MS: u64 = 60_000;
 
@@ -41,9 +41,9 @@ impl HashTree<'_> {
         self.clock.ticket_time(self.now)
     }
 
-    /// The edge that ignores what has ended.
-    pub(crate) fn edge(&self) -> Edge {
-        Edge::at(self.ticket_time())
+    /// The cutoff that ignores what has ended.
+    pub(crate) fn cutoff(&self) -> Cutoff {
+        Cutoff::at(self.ticket_time())
     }
 
     /// The first bucket to compare with a peer. If the clocks differ too much, the present bucket is left
@@ -59,12 +59,12 @@ impl HashTree<'_> {
         }
     }
 
-    /// The possible edges of a clock that differs from this node's by so many milliseconds.
-    pub(crate) fn edges_around(&self, offset: i64, first: u32) -> Edges {
+    /// The possible cutoffs of a clock that differs from this node's by so many milliseconds.
+    pub(crate) fn cutoffs_around(&self, offset: i64, first: u32) -> Cutoffs {
         let now = self.ticket_time().saturating_add_signed(offset);
         let tolerance = self.config.tolerance_ms;
         let earliest = now.saturating_sub(tolerance + ANSWER_TIMEOUT / MS);
-        Edges::between(earliest, now + tolerance, first)
+        Cutoffs::between(earliest, now + tolerance, first)
     }
 
     /// The digest of a ticket; 0 if there is none, or if some clock will end it soon.
@@ -74,7 +74,7 @@ impl HashTree<'_> {
             return 0;
         };
         let ends =
-            Edge::after(ticket_time + self.config.tolerance_ms).leaves_out(entry.hard_expiry);
+            Cutoff::after(ticket_time + self.config.tolerance_ms).leaves_out(entry.hard_expiry);
         let idles = entry.has_idled_away(self.config.idle_grace_ms, ticket_time + NEAR_IDLE_MS);
         if ends || idles { 0 } else { entry.digest }
     }
@@ -82,7 +82,7 @@ impl HashTree<'_> {
     /// Whether a peer may already call this ticket ended, although this node has it.
     pub(crate) fn is_ending(&self, key: &TicketKey, peer: &Member) -> bool {
         let apart = self.clock.offset(&peer.node).unwrap_or(0).unsigned_abs();
-        let near = Edge::after(self.ticket_time() + apart + 3 * self.config.tolerance_ms);
+        let near = Cutoff::after(self.ticket_time() + apart + 3 * self.config.tolerance_ms);
         let held = self.store.outline(key);
         held.is_some_and(|entry| near.leaves_out(entry.hard_expiry))
     }

@@ -223,12 +223,12 @@ impl Engine {
         }
     }
 
-    /// Peers that are full and can be asked.
+    /// Peers that have bootstrapped and can be asked.
     fn donors(&self) -> Vec<Member> {
-        let filled = Peer::may_serve;
+        let bootstrapped = Peer::may_serve;
         self.peers
             .iter()
-            .filter(|p| p.is_reachable() && !p.suspect && filled(p) && self.met_again(p))
+            .filter(|p| p.is_reachable() && !p.suspect && bootstrapped(p) && self.met_again(p))
             .map(|peer| peer.member.clone())
             .collect()
     }
@@ -333,7 +333,7 @@ impl Engine {
             };
             return self.advance_bootstrap();
         }
-        // A peer that is there has said that it is full, so this node must not start as an empty cluster.
+        // A peer that is there has said that it is ready, so this node must not start as an empty cluster.
         let full = Peer::may_serve;
         if self
             .peers

@@ -3,8 +3,8 @@
 //! The node subscribes to every stream, fetches the shards from all ready peers in parallel, and ends with
 //! [anti-entropy](crate::anti_entropy) against each of them.
 //!
-//! **Invariant.** A donor sends a shard only when it has applied every stream up to the start of the node's subscription.
-//! So snapshot and streams together leave no gap, and a ready node has every acknowledged session and logout (rule 20).
+//! **Invariant.** A node that becomes ready has everything that its ready peers had (rule 20). A donor sends a shard only
+//! when it has applied the streams that it reaches up to the node's subscriptions; the final comparison covers the rest.
 //!
 //! **Differences.** The snapshot need not be consistent, and no donor stops or locks for it: joins are idempotent. A node
 //! that finds no donor starts a cluster only if nothing suggests that one exists (rule 40).

@@ -2,7 +2,7 @@
 //! what these show.
 //!
 //! Tickets do not depend on them, so they may follow any step. TOTP codes do (rule 23). So a voter waits until enough
-//! hosts have backed its dates.
+//! hosts have confirmed its dates.
 
 use castor_proto::ids::TicketTime;
 
@@ -119,7 +119,7 @@ pub(crate) struct Dates {
     joined: bool,
     /// Whether it has known since then what others show.
     has_met: bool,
-    /// Since when these dates wait to be backed; `None` when they are.
+    /// Since when these dates wait to be confirmed; `None` when they are.
     waits_since: Option<Micros>,
     wrong_since: Option<Micros>,
     /// Whether the wrong clock has been reported.
@@ -187,7 +187,7 @@ impl Dates {
     }
 
     /// Whether so many hosts have shown these dates that they are right as long as most voters' hosts are.
-    pub(crate) fn are_backed(&self) -> bool {
+    pub(crate) fn are_confirmed(&self) -> bool {
         self.waits_since.is_none()
     }
 
@@ -220,7 +220,7 @@ impl Dates {
         if follows {
             self.waits_since = Some(Micros::MAX);
         }
-        self.back(clocks, mono);
+        self.confirm(clocks, mono);
         self.most = most.unwrap_or_else(|| self.of_others(clocks));
         if follows {
             return Some(News::Follows(by_ms));
@@ -249,7 +249,7 @@ impl Dates {
 
     /// What a new node takes for the right time while most hosts do not agree.
     fn without_majority(&self, clocks: &HostClocks) -> Option<i64> {
-        match (self.joined, self.has_met, self.are_backed()) {
+        match (self.joined, self.has_met, self.are_confirmed()) {
             (true, false, _) => clocks.used(self.tolerance_ms),
             (false, _, false) if !clocks.peers.is_empty() => {
                 clocks.of_most_voters(self.tolerance_ms)
@@ -267,7 +267,7 @@ impl Dates {
     }
 
     /// Notes whether enough hosts show these dates. Before that, those that are there must tell what theirs show.
-    fn back(&mut self, clocks: &HostClocks, mono: Micros) {
+    fn confirm(&mut self, clocks: &HostClocks, mono: Micros) {
         let Some(since) = self.waits_since else {
             return;
         };
@@ -341,11 +341,11 @@ mod tests {
                 wrong,
                 "nobody can say who is right"
             );
-            assert!(!dates.are_backed() && !dates.is_right());
+            assert!(!dates.are_confirmed() && !dates.is_right());
             let others = [showing(0), showing(5)];
             let news = dates.watch(&clocks(wrong, &others), 7, 1);
             assert!(matches!(news, Some(News::Follows(_))));
-            assert!(dates.dating().ahead_ms.abs() <= 5 && dates.are_backed());
+            assert!(dates.dating().ahead_ms.abs() <= 5 && dates.are_confirmed());
             // The others leave one after the other. The clock is set only then.
             dates.watch(&clocks(wrong, &others[..1]), 7, 1);
             dates.watch(&clocks(wrong, &[]), 7, 1);
@@ -365,7 +365,7 @@ mod tests {
         };
         let date = |mut dates: Dates, clocks: &HostClocks| {
             dates.watch(clocks, 7, 1);
-            assert!(dates.are_backed() && !dates.is_right());
+            assert!(dates.are_confirmed() && !dates.is_right());
             dates.dating().ahead_ms
         };
         assert_eq!(date(Dates::new(2_000, HOUR), &of_two(false, HOUR, 0)), 0);

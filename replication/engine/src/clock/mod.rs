@@ -2,8 +2,8 @@
 //!
 //! A node takes the median of its peers' times when it starts, and continues it with its monotonic clock.
 //!
-//! **Invariant.** Ticket time never goes back in a process, and no step of a host's clock ends or revives a ticket. A node
-//! whose time is outvoted does not serve (rule 10).
+//! **Invariant.** Once agreed, ticket time never goes back within an incarnation, and no step of a host's clock ends or
+//! revives a ticket. A node whose time is outvoted does not serve (rule 10).
 //!
 //! **Differences.** Ticket time need not be near UTC. The dates that users, services and TOTP need are an offset from it,
 //! which follows the clocks of most hosts (`dates`).

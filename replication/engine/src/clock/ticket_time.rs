@@ -105,7 +105,7 @@ impl Clock {
         &mut self,
         peer: &NodeName,
         theirs: TicketTime,
-        filled: bool,
+        bootstrapped: bool,
         rtt: u64,
         now: Now,
     ) {
@@ -116,7 +116,7 @@ impl Clock {
         } else {
             0.clamp(least, least + trip)
         };
-        self.offsets.insert(peer.clone(), (offset, filled));
+        self.offsets.insert(peer.clone(), (offset, bootstrapped));
     }
 
     pub(crate) fn forget(&mut self, peer: &NodeName) {
@@ -128,8 +128,11 @@ impl Clock {
     }
 
     /// The measured difference to a peer that is bootstrapped.
-    fn filled(&self, peer: &NodeName) -> Option<i64> {
-        let told = self.offsets.get(peer).filter(|(_, filled)| *filled);
+    fn bootstrapped(&self, peer: &NodeName) -> Option<i64> {
+        let told = self
+            .offsets
+            .get(peer)
+            .filter(|(_, bootstrapped)| *bootstrapped);
         told.map(|(offset, _)| *offset)
     }
 
@@ -144,7 +147,7 @@ impl Clock {
     }
 
     /// Whether this node may judge tickets by its time: the cluster has agreed on it, and it is not outvoted.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_synchronised(&self) -> bool {
         self.agreed && !self.outvoted
     }
 
@@ -154,8 +157,11 @@ impl Clock {
         began: &BTreeMap<NodeName, TicketTime>,
         now: Now,
     ) -> ClockVerdict {
-        let filled = self.offsets.iter().filter(|(_, (_, filled))| *filled);
-        let known: Vec<Time> = filled
+        let bootstrapped = self
+            .offsets
+            .iter()
+            .filter(|(_, (_, bootstrapped))| *bootstrapped);
+        let known: Vec<Time> = bootstrapped
             .map(|(peer, (offset, _))| (*offset, began.get(peer).copied()))
             .collect();
         if !self.agreed {
@@ -238,7 +244,10 @@ impl Engine {
             return true;
         }
         let known = match of {
-            Some(filled) => filled.iter().filter_map(|p| self.clock.filled(p)).collect(),
+            Some(bootstrapped) => bootstrapped
+                .iter()
+                .filter_map(|p| self.clock.bootstrapped(p))
+                .collect(),
             None => self.times_around(),
         };
         let Some(by_ms) = self.clock.agree(known, self.now) else {
@@ -284,15 +293,15 @@ impl Engine {
             ClockVerdict::StoodStill(by_ms) => self.on_machine_pause(by_ms),
             // A node that leaves keeps its time until the end.
             ClockVerdict::Yield if self.is_draining() => {}
-            ClockVerdict::Yield => self.event(Event::Outlasted),
+            ClockVerdict::Yield => self.event(Event::ClockOverruled),
         }
         self.store.set_clock_base(self.clock.base());
         let clocks = self.clocks(&told);
-        let were_backed = self.dates.are_backed();
+        let were_confirmed = self.dates.are_confirmed();
         let news = self.dates.watch(&clocks, self.ticket_time(), self.now.mono);
         self.store.set_dates(self.dates.dating().ahead_ms);
         let follows = matches!(news, Some(dates::News::Follows(_)));
-        if (follows || !were_backed) && self.dates.are_backed() {
+        if (follows || !were_confirmed) && self.dates.are_confirmed() {
             self.forget_codes();
         }
         let (by_ms, adopted) = match news {

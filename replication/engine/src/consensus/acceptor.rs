@@ -54,7 +54,7 @@ impl Engine {
             if self.store.ended_by_ancestor(&held.body.ancestors) {
                 return Vote::Refused(Refusal::Destroyed); // rule 14
             }
-            if self.ticket_time() >= late && self.clock.is_sound() {
+            if self.ticket_time() >= late && self.clock.is_synchronised() {
                 return Vote::Refused(Refusal::Expired);
             }
             if let Some(refusal) = self.once_refusal(held, ask) {
@@ -77,7 +77,7 @@ impl Engine {
     ) {
         let ticket_time = self.ticket_time();
         let ended = hard_expiry + 2 * self.config.tolerance_ms < ticket_time;
-        if !kind.is_single_use() || (ended && self.clock.is_sound()) {
+        if !kind.is_single_use() || (ended && self.clock.is_synchronised()) {
             return;
         }
         if self.single_use.get(&key).is_none()
@@ -97,8 +97,8 @@ impl Engine {
     /// fit.
     pub(crate) fn hold(&mut self, held: &SingleUseBody) -> bool {
         let known = self.single_use.get(&held.key).is_some();
-        let absurd =
-            held.body.hard_expiry > self.ticket_time() + LIFE_MAX_MS && self.clock.is_sound();
+        let absurd = held.body.hard_expiry > self.ticket_time() + LIFE_MAX_MS
+            && self.clock.is_synchronised();
         if absurd || (!known && self.single_use.len() >= self.config.single_use_max) {
             return false;
         }

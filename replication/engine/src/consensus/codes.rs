@@ -203,7 +203,7 @@ impl Engine {
         }
     }
 
-    /// The dates of this node have been backed. An earlier process of it may have voted on codes that users whose clocks are
+    /// The dates of this node have been confirmed. An earlier process of it may have voted on codes that users whose clocks are
     /// ahead by a step read until this one began, and its date may have differed.
     pub(crate) fn forget_codes(&mut self) {
         if !self.config.first_start {
@@ -234,7 +234,7 @@ impl Engine {
             .into_iter()
             .filter(|it| !is_after(present, *it))
             .max();
-        let first = match self.dates.are_backed() {
+        let first = match self.dates.are_confirmed() {
             true => limit.map_or(present, |limit| limit.saturating_add(1)),
             // From the moment when they are.
             false => self.latest_step(self.ticket_time()) + 1,
@@ -250,7 +250,7 @@ impl Engine {
         let (begins, ends) = once.span(self.config.step_ms);
         let step = begins / self.config.step_ms;
         let latest = (date + tolerance_ms) / self.config.step_ms + 1;
-        let has_date = self.clock.is_sound() && self.dates.are_backed();
+        let has_date = self.clock.is_synchronised() && self.dates.are_confirmed();
         // A ticket that names this process cannot have a vote of an earlier one.
         let knows_votes = !held.by_voters || (has_date && self.votes.covers(step));
         let is_deleted = matches!(once, Once::Code(_)) && !self.single_use.remembers_codes(step);

@@ -10,6 +10,7 @@
 //! - Acceptors have no stable storage. A view names incarnations, and a restarted process is a new one without a vote.
 //! - Nobody issues a TOTP code, so its acceptors are the configured voters. A restarted voter recovers as in
 //!   Viewstamped Replication (`vote_recovery`).
+//! - An operator can allow MFA without that quorum. A TOTP code is then used once on each side of a partition (rule 42).
 
 pub(crate) mod acceptor;
 pub(crate) mod codes;

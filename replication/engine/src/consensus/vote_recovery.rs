@@ -97,9 +97,9 @@ impl VoteMemory {
 }
 
 impl Engine {
-    /// This node votes on later steps than this. It cannot tell before its dates are backed.
+    /// This node votes on later steps than this. It cannot tell before its dates are confirmed.
     pub(crate) fn horizon(&self) -> u64 {
-        match self.dates.are_backed() {
+        match self.dates.are_confirmed() {
             true => self.votes.horizon,
             false => u64::MAX,
         }
@@ -140,7 +140,7 @@ impl Engine {
 
     /// The voters whose reports this node wants now.
     pub fn wanted_reports(&self) -> Vec<NodeName> {
-        let is_silent = self.dates.are_backed() && self.votes_in_ms().is_some_and(|ms| ms > 0);
+        let is_silent = self.dates.are_confirmed() && self.votes_in_ms().is_some_and(|ms| ms > 0);
         let voters = self.reached().map(|peer| &peer.member.node);
         let voters = voters.filter(|node| is_silent && self.config.is_voter(node));
         let unasked = voters.filter(|node| !self.votes.reports.contains_key(node));
@@ -181,7 +181,7 @@ impl Engine {
 
     pub(crate) fn on_vote_report(&mut self, from: NodeName, report: VoteReport) {
         let is_own = report.to == self.config.me && report.voters == self.config.voters_digest();
-        if !is_own || !self.config.is_voter(&from) || !self.dates.are_backed() {
+        if !is_own || !self.config.is_voter(&from) || !self.dates.are_confirmed() {
             return;
         }
         self.single_use.note_deleted_votes(report.deleted);

@@ -25,7 +25,7 @@ impl Engine {
             until: Some(self.now.mono + self.config.drain_timeout),
             drained: false,
         };
-        // Draining is a phase of a full node. One that is not bootstrapped must not claim it.
+        // Draining is a phase of a node that has bootstrapped. No other may claim it.
         if self.bootstrap.is_done() {
             self.set_phase(Phase::Draining);
         }

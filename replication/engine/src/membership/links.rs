@@ -24,7 +24,7 @@ impl Engine {
         let mono = self.now.mono;
         let old = self.peers.get(&member.node).map(|peer| peer.member.clone());
         if let Some(old) = old.filter(|old| old != member) {
-            // The old incarnation must lose its place first, so that no duty goes to it.
+            // The old incarnation must lose its place first, so that no logout goes to it.
             self.on_replaced(&old);
             self.peers.admit(member, fresh.clone());
             self.on_member_gone(&old);
@@ -186,7 +186,7 @@ impl Engine {
 
     /// Whether this peer's own heartbeat came within the last interval: the answer to it has told the peer everything that
     /// another heartbeat would. So an idle pair of nodes wakes half as often. Only between nodes that are ready: whoever
-    /// fills or leaves is told at once.
+    /// bootstraps or leaves is told at once.
     fn has_recent_ping(&self, member: &Member) -> bool {
         let (now, interval) = (self.now.mono, self.config.ping_interval);
         let ready = Some(Phase::Ready);
@@ -239,9 +239,9 @@ impl Engine {
             peer.answered_at = peer.answered_at.max(sent);
         }
         if rtt < 1_000 * MS || self.clock.offset(&from.node).is_none() {
-            let filled = !is_bootstrapping(Some(phase));
+            let bootstrapped = !is_bootstrapping(Some(phase));
             self.clock
-                .record_offset(&from.node, wall, filled, rtt, self.now);
+                .record_offset(&from.node, wall, bootstrapped, rtt, self.now);
         }
         if news {
             self.recheck_bootstrap();
@@ -273,7 +273,7 @@ impl Engine {
     /// out of views.
     fn announced_phase(&self) -> Phase {
         match self.phase {
-            Phase::Ready if !self.clock.is_sound() => Phase::Draining,
+            Phase::Ready if !self.clock.is_synchronised() => Phase::Draining,
             Phase::Empty if !self.store.is_empty() => Phase::Bootstrapping,
             phase => phase,
         }

@@ -164,14 +164,14 @@ impl Peer {
         self.gossip == Gossip::Dead && self.answered_at < self.died_at
     }
 
-    /// Whether it is shown to users as present. The link of a killed process lasts some seconds longer than
+    /// Whether it is shown to operators as present. The link of a killed process lasts some seconds longer than
     /// the process, and gossip notices its death earlier. A new process is linked before gossip has met it.
     pub(crate) fn seems_there(&self) -> bool {
         self.gossip == Gossip::Alive || (self.link && !self.is_given_up())
     }
 
     /// Whether a logout waits for its acknowledgement (rule 15).
-    pub(crate) fn is_owed(&self) -> bool {
+    pub(crate) fn must_acknowledge(&self) -> bool {
         !self.fenced && (self.out.subscribed || self.gossip == Gossip::Alive)
     }
 
@@ -191,8 +191,8 @@ impl Peer {
         self.link && !self.fenced
     }
 
-    /// When the oldest change was made that it is not known to have. A peer that has nothing may be filling
-    /// itself, as its first heartbeat will tell.
+    /// When the oldest change was made that it is not known to have. A peer that has nothing may be
+    /// bootstrapping, as its first heartbeat will tell.
     pub(crate) fn behind_since(&self) -> Option<Micros> {
         let counts = |gap: &Gap| !gap.whole || self.phase.is_some();
         let gap = self.out.gap.filter(counts).map(|gap| gap.since);
@@ -352,15 +352,15 @@ impl Peers {
     /// The peers to wait for, and how many others should know but are left out. Without `strict`, as for a
     /// new session, a peer that has stopped acknowledging is left out, so that it does not delay every
     /// request.
-    pub(crate) fn owed(&self, strict: bool) -> (Vec<Member>, usize) {
+    pub(crate) fn required_acks(&self, strict: bool) -> (Vec<Member>, usize) {
         // Rules 15 and 16 include peers that are not ready.
-        let owed: Vec<_> = self.iter().filter(|peer| peer.is_owed()).collect();
-        let waited: Vec<Member> = owed
+        let required_acks: Vec<_> = self.iter().filter(|peer| peer.must_acknowledge()).collect();
+        let waited: Vec<Member> = required_acks
             .iter()
             .filter(|peer| strict || !peer.lagging)
             .map(|peer| peer.member.clone())
             .collect();
-        let skipped = owed.len() - waited.len();
+        let skipped = required_acks.len() - waited.len();
         (waited, skipped)
     }
 

@@ -154,7 +154,7 @@ impl Engine {
     /// and members that only a peer remembers (rule 38).
     pub(crate) fn count_absent(&self) -> usize {
         let members = || self.peers.iter().filter(|peer| !peer.fenced);
-        let dead = members().filter(|peer| !peer.is_owed() && !peer.link);
+        let dead = members().filter(|peer| !peer.must_acknowledge() && !peer.link);
         let unlinked = members().filter(|peer| !peer.link).count();
         let remembered = self.notices.values().map(|notice| notice.peers).max();
         let unknown = remembered.unwrap_or(0);

@@ -20,7 +20,7 @@ const SERVING: u64 = 1 << 2;
 
 /// What a reader gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stand {
+pub struct NodeState {
     /// The phase of the node.
     pub phase: Phase,
     /// Whether nothing else prevents it from serving.
@@ -37,7 +37,7 @@ impl Standing {
     }
 
     /// Writes the state.
-    pub fn set(&self, stand: Stand) {
+    pub fn set(&self, stand: NodeState) {
         let serving = if stand.serving { SERVING } else { 0 };
         let word = stand.at << FLAG_BITS | serving | stand.phase as u64;
         self.0.store(word, Release);
@@ -45,9 +45,9 @@ impl Standing {
 
     /// Reads the state.
     #[must_use]
-    pub fn get(&self) -> Stand {
+    pub fn get(&self) -> NodeState {
         let word = self.0.load(Acquire);
-        Stand {
+        NodeState {
             phase: match word & 3 {
                 0 => Phase::Empty,
                 1 => Phase::Bootstrapping,
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn what_is_set_is_what_is_read() {
         let standing = Standing::new(7);
-        let first = Stand {
+        let first = NodeState {
             phase: Phase::Empty,
             serving: false,
             at: 7,
@@ -80,7 +80,7 @@ mod tests {
             Phase::Draining,
         ] {
             for serving in [false, true] {
-                let stand = Stand {
+                let stand = NodeState {
                     phase,
                     serving,
                     at: 1 << 50,

@@ -26,7 +26,7 @@ impl Upgrade {
     /// All values.
     pub const ALL: [Self; 3] = [Self::None, Self::Open, Self::Finished];
 
-    /// The word for this value, in gossip and for users.
+    /// The word for this value, in gossip and for operators.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

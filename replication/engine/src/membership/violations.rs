@@ -144,6 +144,6 @@ impl Engine {
     pub(crate) fn is_long_ended(&self, from: &Member, hard_expiry: u64) -> bool {
         let offset = self.clock.offset(&from.node);
         let agree = offset.is_some_and(|by| by.unsigned_abs() <= self.config.tolerance_ms);
-        self.clock.is_sound() && agree && hard_expiry + LONG_ENDED_MS < self.ticket_time()
+        self.clock.is_synchronised() && agree && hard_expiry + LONG_ENDED_MS < self.ticket_time()
     }
 }

@@ -49,7 +49,7 @@ impl Engine {
         let ticket_time = self.ticket_time();
         let tolerance = self.config.tolerance_ms;
         // A node with a wrong clock does not refuse changes because of their time (rule 10).
-        let judges = || self.clock.is_sound();
+        let judges = || self.clock.is_synchronised();
         let untimely = entry.hard_expiry + tolerance < ticket_time
             || entry.hard_expiry > ticket_time + LIFE_MAX_MS;
         if untimely && judges() {
@@ -99,7 +99,7 @@ impl Engine {
     }
 
     pub(crate) fn forget_expired(&mut self) {
-        if !self.clock.is_sound() {
+        if !self.clock.is_synchronised() {
             return;
         }
         let ticket_time = self.ticket_time();
@@ -123,7 +123,7 @@ impl Engine {
 
     pub(crate) fn expiry_is_due(&self) -> bool {
         let ticket_time = self.ticket_time();
-        self.clock.is_sound()
+        self.clock.is_synchronised()
             && (self.indexed.is_expiry_due(ticket_time)
                 || self.single_use.is_expiry_due(ticket_time))
     }

@@ -324,7 +324,7 @@ impl Engine {
         let minutes = self.failure_minutes();
         for (at, failed) in counters {
             // A node with a wrong clock does not refuse counters because of their time (rule 10).
-            if minutes.contains(&at.minute) || !self.clock.is_sound() {
+            if minutes.contains(&at.minute) || !self.clock.is_synchronised() {
                 let most = self.config.failures_max;
                 let taken = self.store.failures().join(*at, *failed, most);
                 self.count_evicted(taken);
@@ -347,7 +347,7 @@ impl Engine {
 
     /// Deletes old counters, and sends every peer the next ones of its walk.
     pub(crate) fn watch_failures(&mut self) {
-        if self.clock.is_sound() {
+        if self.clock.is_synchronised() {
             self.store.failures().keep(self.failure_minutes());
         }
         let peers = self.peers.iter().filter(|peer| self.takes_failures(peer));

@@ -7,7 +7,7 @@ use castor_proto::delta::{Entry, Joined};
 use castor_proto::ids::TicketTime;
 use castor_proto::ticket::{BodyFacts, TicketKey};
 
-use crate::anti_entropy::digests::{Digests, Edge, bucket_of};
+use crate::anti_entropy::digests::{Cutoff, Digests, bucket_of};
 use crate::anti_entropy::recent::{self, Recent};
 use crate::store::expiry::ExpiryIndex;
 use crate::store::record::Outline;
@@ -180,7 +180,7 @@ impl IndexedStore {
                 *counted.entry(bucket_of(end)).or_default() ^= digest;
             }
             counted.retain(|_, digest| *digest != 0);
-            let kept = self.digests.buckets(shard, 0, Edge::NONE);
+            let kept = self.digests.buckets(shard, 0, Cutoff::NONE);
             kept.eq(counted)
         })
     }

@@ -136,7 +136,7 @@ pub struct Store {
     clock_base: AtomicI64,
     /// The difference between dates and ticket time, milliseconds.
     dates: AtomicI64,
-    people: UserIndex,
+    user_index: UserIndex,
     /// How far the upgrade of the cluster has come.
     upgrade: AtomicU64,
     /// The numbers of the fields that this release understands.
@@ -160,7 +160,7 @@ impl Store {
             failures: Failures::default(),
             clock_base: AtomicI64::new(0),
             dates: AtomicI64::new(0),
-            people: UserIndex::new(),
+            user_index: UserIndex::new(),
             upgrade: AtomicU64::new(0),
             fields: KNOWN,
         }
@@ -219,7 +219,7 @@ impl Store {
         name: &str,
         is_meant: impl Fn(&SessionOwner<'_>) -> bool,
     ) -> Vec<TicketKey> {
-        let keys = self.people.sessions_like(name, usize::MAX);
+        let keys = self.user_index.sessions_like(name, usize::MAX);
         let own = keys.into_iter().filter_map(|key| {
             self.table(&key).read(&key, |record| {
                 let owner = SessionOwner::of(record.body()?)?;
@@ -235,7 +235,7 @@ impl Store {
     /// "no" is certain, and "yes" nearly always right.
     pub fn may_have_more_sessions(&self, principal: &str, most: usize) -> bool {
         let some = most.saturating_add(1);
-        self.people.sessions_like(principal, some).len() > most
+        self.user_index.sessions_like(principal, some).len() > most
     }
 
     /// The keys of all entries of a shard, including tombstones, in any order.
@@ -245,8 +245,8 @@ impl Store {
     }
 
     #[cfg(all(test, not(feature = "shuttle")))]
-    pub(crate) fn people(&self) -> &UserIndex {
-        &self.people
+    pub(crate) fn user_index(&self) -> &UserIndex {
+        &self.user_index
     }
 
     /// Number of entries, including tombstones.
@@ -445,7 +445,7 @@ impl Store {
             return;
         }
         if let Some(body) = record.body() {
-            let bytes = self.people.change(*key, body, change > 0);
+            let bytes = self.user_index.change(*key, body, change > 0);
             self.gauges.add(record.kind(), 0, bytes);
         }
     }
@@ -461,7 +461,7 @@ impl Store {
         let tables = self.shards.iter();
         let tables = tables.flat_map(|table| table.all(|_, record| record.bytes()));
         let urls = self.urls.read(|known| known.recount_bytes());
-        tables.sum::<i64>() + urls + self.people.recount_bytes()
+        tables.sum::<i64>() + urls + self.user_index.recount_bytes()
     }
 
     /// Removes a ticket without telling the engine, as a defect of memory or of this program would. For tests

@@ -2,7 +2,7 @@
 //!
 //! Only the engine writes to it, for each session that starts or ends, so it has exactly the live sessions of
 //! the store. A user is a short digest here, to keep the index small: now and then two users share one,
-//! so [`crate::Store::sessions_of`] compares the names. The aliases of a session are in the index as further users.
+//! so [`crate::Store::sessions_of`] compares the names. The aliases of a session are in the index as further names.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::store::sync::Lock;
 /// One set for each value of a byte, each behind its own lock.
 const SETS: usize = 256;
 
-/// With 6 bytes for the user, a node of the set fills an allocation of 256 bytes exactly.
+/// With 6 bytes for the user, a node of the set bootstraps an allocation of 256 bytes exactly.
 const USER: usize = 6;
 const KEY: usize = 16;
 
@@ -200,9 +200,9 @@ mod tests {
         store.join(&ada);
         store.join(&bob);
         // Puts the session of the one beside that of the other, as equal digests would.
-        let (set, person) = store.people().find("person0");
+        let (set, person) = store.user_index().find("person0");
         set.write(|places| places.insert(place(person, bob.key.0)));
-        assert_eq!(store.people().sessions_like("person0", 9).len(), 2);
+        assert_eq!(store.user_index().sessions_like("person0", 9).len(), 2);
         assert_eq!(store.sessions_of("person0"), [ada.key]);
         assert_eq!(store.sessions_of("person1"), [bob.key]);
     }

@@ -212,7 +212,7 @@ impl Engine {
             self.send(from, PeerMessage::StreamStart { nonce, next, head });
             return self.on_accusation(from, Violation::Ahead);
         }
-        // The node sends again what the ring still has. A peer that lacks more bootstraps or runs anti-entropy. A
+        // The node sends again what the ring still has. A peer that is further behind needs a bootstrap or anti-entropy. A
         // peer that has nothing gets old changes from shards and never from a single stream, which would lack
         // the end of a session that another node ended (rule 20). Changes that a request waits for go to
         // every peer, because no acknowledgement covers what comes before the start of the stream.
@@ -226,10 +226,10 @@ impl Engine {
         let Some(peer) = self.peers.exact_mut(from) else {
             return;
         };
-        let fills = is_bootstrapping(peer.phase);
+        let bootstraps = is_bootstrapping(peer.phase);
         let out = &mut peer.out;
         let before = out.start;
-        let gap = next > have + 1 && !(newcomer && fills);
+        let gap = next > have + 1 && !(newcomer && bootstraps);
         if gap {
             out.pass_over(&self.stream, newcomer);
         }

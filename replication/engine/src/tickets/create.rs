@@ -75,17 +75,17 @@ impl Engine {
                 entry.body = Some(encoded);
                 entry.last_used = body.created;
                 let seq = self.publish(entry);
-                let (owed, skipped) = self.peers.owed(false);
+                let (required_acks, skipped) = self.peers.required_acks(false);
                 let what = Awaited::Create(Arc::new(body));
                 self.await_acks(
                     AckOp {
                         command,
                         seq,
-                        asked: owed.len(),
+                        asked: required_acks.len(),
                         skipped,
                         what,
                     },
-                    owed,
+                    required_acks,
                 );
                 Some(key)
             }

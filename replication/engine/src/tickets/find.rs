@@ -33,7 +33,7 @@ impl Engine {
             || self
                 .peers
                 .iter()
-                .any(|peer| peer.is_owed() && !peer.is_reachable());
+                .any(|peer| peer.must_acknowledge() && !peer.is_reachable());
         let absent = self.count_absent();
         if waiting.is_empty() {
             let known = self.store.has_body(&key);
@@ -74,7 +74,7 @@ impl Engine {
     pub(crate) fn on_found(&mut self, from: &Member, rpc: u64, entry: Option<Entry>) {
         let has_body = entry.as_ref().is_some_and(|entry| entry.body.is_some());
         match &entry {
-            Some(entry) if entry.kind.is_single_use() => self.copy_single(entry),
+            Some(entry) if entry.kind.is_single_use() => self.copy_single_use(entry),
             Some(entry) => {
                 // This arrives before the stream that has it.
                 let joined = self.apply(entry);
@@ -107,7 +107,7 @@ impl Engine {
     }
 
     /// Copies what another node knows about a service or proxy ticket.
-    fn copy_single(&mut self, entry: &Entry) {
+    fn copy_single_use(&mut self, entry: &Entry) {
         if let Some(held) = entry
             .body
             .as_ref()

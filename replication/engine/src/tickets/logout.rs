@@ -23,17 +23,17 @@ impl Engine {
         let seq = self.publish(entry);
         let me = self.config.me.clone();
         self.record_logout_owner(key, &me);
-        let (owed, skipped) = self.peers.owed(true);
+        let (required_acks, skipped) = self.peers.required_acks(true);
         let what = Awaited::Destroy { key, already };
         self.await_acks(
             AckOp {
                 command,
                 seq,
-                asked: owed.len(),
+                asked: required_acks.len(),
                 skipped: skipped + self.count_absent(),
                 what,
             },
-            owed,
+            required_acks,
         );
     }
 

@@ -15,14 +15,14 @@ const DELIVERY_MS: u64 = 600_000;
 /// For this long after a loss, logouts may still arrive that the lost node had sent only to some nodes.
 const REPAIRED: Micros = 10_000 * MS;
 
-/// Most logouts without a known taker that are taken over after one loss. Hardly any of them still needs it.
+/// Most logouts without a known owner that are taken over after one loss. Hardly any of them still needs it.
 /// If there are more, their services are never told, or cannot be.
 const DOUBTFUL_MAX: usize = 512;
 
 /// Which node took the logout of which session, in case it dies before it has told all services.
 #[derive(Default)]
 pub(crate) struct LogoutOwners {
-    /// The taker is unknown if another node passed on the logout.
+    /// The owner is unknown if another node passed on the logout.
     map: KeyMap<(Option<Member>, TicketTime)>,
     /// The member that was lost last, and when.
     lost: Option<(Member, Micros)>,
@@ -33,10 +33,10 @@ impl LogoutOwners {
         self.map.remove(key);
     }
 
-    /// The logouts of one taker, or of unknown ones, sorted, so that the order is the same on every node.
-    fn of(&self, taker: Option<&Member>) -> Vec<TicketKey> {
-        let duties = self.map.iter();
-        let theirs = duties.filter(|(_, (known, _))| known.as_ref() == taker);
+    /// The logouts of one owner, or of unknown ones, sorted, so that the order is the same on every node.
+    fn of(&self, owner: Option<&Member>) -> Vec<TicketKey> {
+        let all = self.map.iter();
+        let theirs = all.filter(|(_, (known, _))| known.as_ref() == owner);
         let mut keys: Vec<TicketKey> = theirs.map(|(key, _)| *key).collect();
         keys.sort_unstable();
         keys
@@ -45,7 +45,7 @@ impl LogoutOwners {
 
 impl Engine {
     /// Records who took a logout, even if another node passed it on before.
-    pub(crate) fn record_logout_owner(&mut self, key: TicketKey, taker: &Member) {
+    pub(crate) fn record_logout_owner(&mut self, key: TicketKey, owner: &Member) {
         // A refused change has no entry, so its record would never be deleted.
         if self.store.is_destroyed(&key) {
             let ticket_time = self.ticket_time();
@@ -54,11 +54,11 @@ impl Engine {
                 .map
                 .entry(key)
                 .or_insert((None, ticket_time));
-            known.get_or_insert_with(|| taker.clone());
+            known.get_or_insert_with(|| owner.clone());
         }
     }
 
-    /// Records a logout that another node passed on and whose taker is unknown. It may be hours old. If all
+    /// Records a logout that another node passed on and whose owner is unknown. It may be hours old. If all
     /// services have been told, there is nothing to do.
     pub(crate) fn record_pending_logout(&mut self, entry: &Entry) {
         if has_pending_logouts(entry) {
@@ -133,8 +133,8 @@ impl Engine {
     fn take_over(&mut self, key: TicketKey) {
         let owner = self.peers.rendezvous(&self.config.me, &key);
         let mine = owner == self.config.me;
-        if let Some((taker, _)) = self.logout_owners.map.get_mut(&key) {
-            *taker = Some(owner);
+        if let Some((known, _)) = self.logout_owners.map.get_mut(&key) {
+            *known = Some(owner);
         }
         let entry = self.store.entry(&key).filter(|_| mine);
         if let Some(entry) = entry.filter(has_pending_logouts) {

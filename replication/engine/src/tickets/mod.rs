@@ -6,8 +6,8 @@
 //! **Invariant.** A ticket is valid only while all its ancestors are. This is checked at each use, so a logout is one
 //! tombstone and needs no list of descendants (rule 14).
 //!
-//! **Differences.** "All" means all live peers, with a timeout. So a node that lacks a ticket asks the others before it
-//! refuses it, and says whether everybody has answered (`find`).
+//! **Differences.** "All" means the live peers that keep up, with a timeout. So a node that lacks a ticket asks the
+//! others before it refuses it, and says whether everybody has answered (`find`).
 
 pub(crate) mod create;
 pub(crate) mod find;

@@ -1,8 +1,8 @@
 //! The refresh tokens of one grant (rule 37).
 //!
-//! A service shows a refresh token to get new access tokens, and gets the next refresh token with them. The tokens of a
+//! A client presents a refresh token to get new access tokens, and gets the next refresh token with them. The tokens of a
 //! grant are numbered, and any node can make the one with a number, so two nodes that replace a token at the same time give the
-//! same answer. The grant is a proxy-granting ticket. In the place of the services that were told of a logout, it has the
+//! same answer. The grant is a proxy-granting ticket. Its [`Entry::refresh_state`] has the
 //! number of its newest token and the moment when that became the newest. Both only grow.
 //!
 //! Guarantees: an answer that got lost is repeated for [`Config::repeated_ms`](crate::Config::repeated_ms). Whoever shows a token

@@ -368,7 +368,7 @@ impl World {
         let (mut outlasted, mut says, notice) = (false, false, node.notice);
         while node.told < node.events.len() {
             let event = &node.events[node.told];
-            outlasted |= matches!(event, Event::Outlasted);
+            outlasted |= matches!(event, Event::ClockOverruled);
             says |= matches!(event, Event::Upgrade(_));
             if let Event::Notice(notice) = event {
                 node.notice = Some(*notice);

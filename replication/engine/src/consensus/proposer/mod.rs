@@ -221,7 +221,7 @@ impl Engine {
             end.is_some_and(|end| end <= ticket_time)
         };
         let ended = body.hard_expiry <= ticket_time || body.ancestors.iter().any(past);
-        (ended && self.clock.is_sound()).then_some(ClaimOutcome::Expired)
+        (ended && self.clock.is_synchronised()).then_some(ClaimOutcome::Expired)
     }
 
     /// Continues when the body is here: checks what can be checked now, then opens ballot 0 or falls back.
