@@ -17,7 +17,9 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The features that the tests enable in libraries. Other builds with the same profile use them, too, so that the libraries
 # are not built twice.
 AS_TESTED := --features rustls/logging,tokio/test-util
-# The same for all that run the release, so that it is built once.
+# Debug information and the data for incremental builds only slow down a program that nobody edits.
+BUILT_ONCE := CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
+# One command for all that run the release, so that it is built once.
 RELEASE = CASTOR_REVISION=$(REVISION) .ci/portable $(CARGO) build --release --locked --package castor-node --package castor-loadtest
 # One build for correct clusters and for those with a planted defect: the defect is chosen when a run begins.
 SIMULATOR := --locked --package castor-sim --features mutants,tokio/test-util
@@ -32,7 +34,7 @@ demo: ## three nodes, or NODES=5, behind nginx on loopback, in ./castor-demo; Ct
 	@.ci/can-build demo
 	@.ci/install-tools demo
 	@echo "Building Castor without optimisation: 5 minutes on two cores the first time, then seconds."
-	CASTOR_REVISION=$(REVISION) $(CARGO) build --locked --package castor-node $(AS_TESTED)
+	CASTOR_REVISION=$(REVISION) $(BUILT_ONCE) $(CARGO) build --locked --package castor-node $(AS_TESTED)
 	$(TARGET)/debug/castor demo --dir $(DEMO_DIR) $(if $(NODES),--nodes $(NODES))
 
 .PHONY: check

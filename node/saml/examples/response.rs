@@ -1,4 +1,4 @@
-//! Writes responses for other products to check: `cargo run --example response -- FOLDER $(date +%s)`.
+//! Writes responses for other products to check: `cargo run -p castor-saml --example response -- FOLDER $(date +%s)`.
 //!
 //! `testdata/check.py` runs it and hands them to xmlsec1 and python3-saml.
 
