@@ -8,15 +8,17 @@ use super::{Done, Failure, print, print_json};
 use castor_api::capacity::words::percent;
 use castor_api::capacity::{Advice, Figure, NodePeaks, Peak, Source};
 
-/// Says whether the cluster has the right number of nodes; exits with 3 if you should act.
+/// Reports whether the cluster has the right number of nodes. Exits with 3 if action is needed.
 ///
-/// Each node keeps its hourly peaks of 90 days. From those of all nodes, the command says whether one node more or less is
-/// right, what the loss of a node or a zone would do at the peak, and which figure runs out first.
+/// Each node keeps 90 days of hourly peaks. From the peaks of all nodes, the command reports
+/// whether to add or remove a node, how the loss of a node or a zone would affect the cluster at
+/// peak load, and which resource will run out first.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor capacity\n  castor capacity --json | jq -r .verdict\n\n\
-    Exit codes: 0 there is enough, or too little history to tell; 1 the node cannot be asked; 3 the cluster needs more \
-    nodes, processors or threads, or a figure runs out within six weeks."
+    Exit codes: 0 capacity is sufficient, or there is too little history to tell; 1 the node \
+    cannot be queried; 3 the cluster needs more nodes, CPUs or threads, or a resource will run \
+    out within six weeks."
 )]
 pub(super) struct CapacityArgs {
     #[command(flatten)]

@@ -28,14 +28,14 @@ const JSON: &str = "application/json";
 /// Names the socket as it does for the node itself.
 const SOCKET_VARIABLE: &str = "CASTOR_OPS__ADMIN_SOCKET";
 
-/// Which node is asked.
+/// The node to query.
 #[derive(Clone, Debug, Args)]
 pub(super) struct NodeArgs {
-    /// Administration socket of the node; by default what CASTOR_OPS__ADMIN_SOCKET says, and
+    /// Administration socket of the node. Defaults to CASTOR_OPS__ADMIN_SOCKET, or else
     /// /run/castor/admin.sock.
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// Configuration file of the node, to take the socket from.
+    /// Configuration file from which to read the socket path.
     #[arg(long, value_name = "FILE", conflicts_with = "socket")]
     config: Option<PathBuf>,
 }

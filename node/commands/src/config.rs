@@ -25,27 +25,27 @@ pub(super) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Reads the configuration and all files that it names, as `castor serve` does, and lists the
-    /// mistakes.
+    /// Loads the configuration and all files that it refers to, as `castor serve` does, and lists
+    /// any errors.
     #[command(after_help = "Example:\n  castor config check --config ./castor.toml")]
     Check {
         #[command(flatten)]
         source: SourceArgs,
     },
-    /// Shows all values and where each comes from; secrets are hidden.
+    /// Shows the value and the source of every setting. Secrets are hidden.
     #[command(
-        after_help = "Examples:\n  castor config show | grep -v default\n  castor config show --running\n\nWithout \
-        --running it reads the file as a node would at its start. With --running it asks the node on\nthis machine, \
-        which also knows the settings that the whole cluster shares."
+        after_help = "Examples:\n  castor config show | grep -v default\n  castor config show --running\n\n\
+        Without --running, the command reads the file as a node does at startup. With --running, \
+        it queries the local node, so the output includes the cluster-wide settings."
     )]
     Show {
         #[command(flatten)]
         source: SourceArgs,
-        /// Asks the running node for the values in force.
+        /// Queries the running node for its effective values.
         #[arg(long, conflicts_with = "set")]
         running: bool,
-        /// Administration socket of that node; by default that of the configuration file, if one is named, or what
-        /// CASTOR_OPS__ADMIN_SOCKET says, and /run/castor/admin.sock.
+        /// Administration socket of the node. Defaults to the socket in the configuration file, if
+        /// one is given, then to CASTOR_OPS__ADMIN_SOCKET, then to /run/castor/admin.sock.
         #[arg(long, value_name = "PATH", requires = "running")]
         socket: Option<PathBuf>,
         /// Prints JSON.
@@ -53,22 +53,24 @@ enum ConfigCommand {
         json: bool,
     },
     Confirm(confirm::ConfirmArgs),
-    /// Prints all keys with meaning, range and default, as a file to start from.
+    /// Prints all settings with their description, range and default, as a configuration template.
     #[command(after_help = "Example:\n  castor config reference > castor.toml")]
     Reference {
         /// Prints a Markdown page instead of a configuration file.
         #[arg(long)]
         markdown: bool,
     },
-    /// Makes castor.toml from the properties or YAML file of Apereo CAS, and says what became of
-    /// each property.
+    /// Converts an Apereo CAS properties or YAML file to castor.toml, and reports how each property
+    /// was handled.
     #[command(
         after_help = "Examples:\n  castor config import cas.properties > castor.toml\n  castor config import \
         /etc/cas/config/cas.properties --out castor.toml\n  castor config import cas.properties --into \
-        /etc/castor/castor.toml\n\nThe first table has what you have to do or to check before people sign in. If there \
-        is any, the\ncommand exits with 1, but it writes the settings all the same. The second table has all other\n\
-        properties, each with its verdict: mapped, default anyway, overridden by a later line, or not\nsupported. A \
-        file without any property of Apereo CAS is refused, also with exit code 1."
+        /etc/castor/castor.toml\n\n\
+        The first table lists what you must do or check before users log in. If it has any \
+        entries, the command exits with 1, but still writes the settings. The second table lists \
+        all other properties with their result: mapped, default anyway, overridden by a later \
+        line, or not supported. A file with no Apereo CAS properties is rejected, also with exit \
+        code 1."
     )]
     Import(import::ImportArgs),
 }

@@ -13,23 +13,25 @@ use super::table::harmless;
 use super::{Done, Failure, print, print_json, say};
 use castor_api::missing::{DEFINITIONS, Everywhere, Missing, OfNode, PEOPLE};
 
-/// Confirms that people or definitions that are missing from their files were removed on purpose.
+/// Confirms that users or service definitions missing from their files were removed on purpose.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  castor config confirm\n  castor config confirm --people\n  castor config confirm --yes --json\n\nWhen many people are missing from the \
-    users file at once, or many definitions from services.folder, the nodes take the file or folder for damaged: sessions \
-    go on, and the last good definitions stay in force. castor status says so. This command shows what is missing, and asks, for \
-    people and for definitions. Then the sessions of these people end, or these definitions are out of force, on all nodes where the \
-    same is missing."
+    after_help = "Examples:\n  castor config confirm\n  castor config confirm --people\n  castor config confirm --yes --json\n\n\
+    If many users disappear from the users file at once, or many service definitions from \
+    services.folder, the nodes assume that the file or directory is damaged. Sessions continue, \
+    the last good definitions stay in effect, and castor status reports the problem. This \
+    command shows what is missing and asks for confirmation, separately for users and for \
+    definitions. It then ends the sessions of those users, or drops those definitions, on all \
+    nodes where the same entries are missing."
 )]
 pub(super) struct ConfirmArgs {
-    /// Confirms only the people who are missing from the users file.
+    /// Confirms only the users missing from the users file.
     #[arg(long, conflicts_with = "definitions")]
     people: bool,
-    /// Confirms only the definitions that are missing from services.folder.
+    /// Confirms only the service definitions missing from services.folder.
     #[arg(long)]
     definitions: bool,
-    /// Does not ask.
+    /// Does not ask for confirmation.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -8,49 +8,50 @@ use std::path::PathBuf;
 use anyhow::bail;
 use castor_proto::limits::NODES_MAX;
 
-/// A cluster on this machine to try things with.
+/// A local demo cluster.
 #[derive(Debug, Clone, clap::Args)]
 #[command(
-    about = "Start a cluster on this machine behind nginx, to try things with",
+    about = "Starts a demo cluster on this machine, behind nginx",
     after_help = "Examples:\n  castor demo\n  castor demo --nodes 5 --dir /tmp/five\n  \
                   castor demo --set tickets.tgt.idle=5m --fill 100000\n  \
                   castor demo --listen 0.0.0.0 --host sso.example.org --services ./services\n\n\
-                  DIR/cluster.json describes the running cluster for scripts. A second run with \
-                  the same DIR keeps keys, ports and names; remove DIR to start afresh."
+                  DIR/cluster.json describes the running cluster for scripts. Running again with \
+                  the same DIR keeps the keys, ports and names; remove DIR to start over."
 )]
 pub struct DemoArgs {
-    /// Nodes to start, at most 30; three at the first run, later as many as before
+    /// Number of nodes, at most 30. Defaults to three on the first run, and to the previous number
+    /// after that
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     pub nodes: Option<u8>,
-    /// Folder for everything the demo makes
+    /// Directory for all files of the demo
     #[arg(long, value_name = "DIR", default_value = "castor-demo")]
     pub dir: PathBuf,
-    /// Address of the front door; beyond loopback the password is random and services come from
-    /// --services only
+    /// IP address that the demo listens on. If it is not loopback, the password is random and only
+    /// the services from --services are registered
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1")]
     pub listen: IpAddr,
-    /// Name that people reach the front door by
+    /// Host name at which users reach the demo
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
-    /// Without nginx: the nodes speak HTTPS themselves and the front door is the first node
+    /// Runs without nginx: the nodes serve HTTPS themselves, and the first node is the entry point
     #[arg(long)]
     pub no_nginx: bool,
-    /// HTTPS between nginx and the nodes too, verified, as between separate machines
+    /// Also uses verified HTTPS between nginx and the nodes, as on separate machines
     #[arg(long)]
     pub tls: bool,
-    /// Folder with service definitions to copy into DIR/services
+    /// Directory with service definitions to copy into DIR/services
     #[arg(long, value_name = "FOLDER")]
     pub services: Option<PathBuf>,
-    /// Users file to use beside the user casuser
+    /// Users file to load in addition to the user casuser
     #[arg(long, value_name = "FILE")]
     pub users: Option<PathBuf>,
-    /// With an OpenLDAP directory of its own, whose people can sign in too
+    /// Also starts an OpenLDAP directory whose users can log in
     #[arg(long)]
     pub ldap: bool,
-    /// Set a configuration key on all nodes
+    /// Overrides a setting on all nodes
     #[arg(long, value_name = "SECTION.KEY=VALUE")]
     pub set: Vec<String>,
-    /// Create this many synthetic sessions once the cluster is up
+    /// Creates this many synthetic sessions once the cluster is up
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub fill: Option<u64>,
 }

@@ -6,7 +6,7 @@ use super::client::{Client, NodeArgs, read_answer};
 use super::{Done, print, print_json, say};
 use castor_api::lifecycle::{State, Stopping};
 
-/// Takes a node out of service: it finishes requests in progress and accepts no new sign-ins.
+/// Takes a node out of service: it finishes open requests and accepts no new logins.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor drain\n  castor drain && castor status\n\nThe process keeps running. `castor \
@@ -25,13 +25,13 @@ pub(super) struct ResumeArgs {
     node: NodeArgs,
 }
 
-/// Stops all nodes of the cluster together; with `tickets.snapshot` their sessions are there again after the next start.
+/// Stops all nodes of the cluster together. With `tickets.snapshot`, sessions are restored at the
+/// next start.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  castor shutdown\n\nEach node finishes what was begun, and its process ends. Start them again with \
-    `systemctl start castor` on every host, all within `tickets.snapshot_wait`. Exit codes: 0 all nodes are stopping, 1 some \
-    node cannot be told, and none stops, 2 wrong usage."
-)]
+#[command(after_help = "Example:\n  castor shutdown\n\n\
+    Each node finishes its open requests and exits. To start the cluster again, run \
+    `systemctl start castor` on all hosts within `tickets.snapshot_wait`. Exit codes: 0 all \
+    nodes are stopping, 1 a node is unreachable and no node stops, 2 usage error.")]
 pub(super) struct ShutdownArgs {
     #[command(flatten)]
     node: NodeArgs,

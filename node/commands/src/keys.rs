@@ -8,7 +8,7 @@ use super::{Done, print, print_json, say};
 use castor_api::keys::{Changed, Key, Keys, Ring};
 use castor_config::words::count_of;
 
-/// Shows the cluster key ring, and changes it on all nodes while they serve.
+/// Shows the cluster key ring, and rotates its keys on all nodes without downtime.
 #[derive(Debug, Args)]
 pub(super) struct KeysArgs {
     #[command(subcommand)]
@@ -26,40 +26,44 @@ struct NodeAndFormat {
 
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
-    /// Lists the keys this node uses, by id; never the keys themselves.
+    /// Lists the ids of the keys that this node uses. The keys themselves are never shown.
     #[command(after_help = "Example:\n  castor keys list --json")]
     List(NodeAndFormat),
-    /// Changes to a new key, on all nodes, and removes the old ones that no session needs.
+    /// Rotates to a new key on all nodes, and removes old keys that no session needs.
     #[command(after_help = "Example:\n  castor keys rotate\n\n\
-        Nobody is signed out. It does what `install` and `use` do, and can be repeated when it was cut off. All members must \
-        run. Exit codes: 0 all nodes use the new key, 1 not yet, and why, 2 wrong usage.")]
+        No user is logged out. The command combines `install` and `use`, and can be run again if \
+        it was interrupted. All members must be running. Exit codes: 0 all nodes use the new \
+        key, 1 the rotation is incomplete (the reason is printed), 2 usage error.")]
     Rotate(NodeAndFormat),
-    /// Makes a new key and gives it to all nodes. Nothing is sealed with it yet.
+    /// Generates a new key and distributes it to all nodes, without using it for encryption yet.
     #[command(after_help = "Example:\n  castor keys install && castor keys use")]
     Install(NodeAndFormat),
-    /// Has all nodes seal with the installed key; older keys still open what they sealed.
+    /// Makes all nodes encrypt with the installed key. Older keys are still used for decryption.
     #[command(after_help = "Example:\n  castor keys install && castor keys use")]
     Use(NodeAndFormat),
-    /// Removes an old key on all nodes.
+    /// Removes an old key from all nodes.
     #[command(
         after_help = "Examples:\n  castor keys remove 3f2a9c01\n  castor keys remove 3f2a9c01 --force\n\n\
-        Old keys go by themselves when no session is left that began under them. Until then only --force removes one, and ends \
-        those sessions: do that when somebody else may know the key."
+        An old key is removed automatically when all sessions that began under it have ended. \
+        Removing it earlier requires --force and ends those sessions. Do this if the key may be \
+        compromised."
     )]
     Remove {
-        /// Id of the key, as `castor keys list` shows it.
+        /// Key id, as shown by `castor keys list`.
         #[arg(value_name = "KEY")]
         id: String,
-        /// Removes a key that sessions still need.
+        /// Removes the key even if sessions still need it.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Prints the present keys as a file, for a node that is set up or has missed too many changes.
+    /// Prints the current key ring file, for a new node or a node that has missed too many
+    /// rotations.
     #[command(
         after_help = "Example:\n  ssh root@10.0.0.1 castor keys export > cluster/authority/keyring\n\n\
-        Who has these keys can forge sessions. Only the administration socket gives them out."
+        Anyone who has these keys can forge sessions. They can be exported only through the \
+        administration socket."
     )]
     Export {
         #[command(flatten)]

@@ -52,8 +52,8 @@ use clap::{Parser, Subcommand};
 #[derive(Debug, Parser)]
 #[command(name = "castor", version, long_version = long_version(), max_term_width = 100)]
 #[command(
-    after_help = "Exit codes: 0 done, 1 failed, 2 wrong usage or configuration, \
-                        3 cluster not healthy."
+    after_help = "Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 cluster not \
+                        healthy."
 )]
 struct Castor {
     #[command(subcommand)]

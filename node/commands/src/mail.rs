@@ -12,7 +12,7 @@ use castor_api::mail::Sent;
 /// A mail server may look at a mail for ten minutes before it answers.
 const PATIENCE: Duration = Duration::from_secs(11 * 60);
 
-/// Tries out the mail that tells people what happens to their second factors.
+/// Tests the email that notifies users about their second factors.
 #[derive(Debug, Args)]
 pub(super) struct MailArgs {
     #[command(subcommand)]
@@ -21,14 +21,15 @@ pub(super) struct MailArgs {
 
 #[derive(Debug, Subcommand)]
 enum MailCommand {
-    /// Sends one mail with the settings in force, and says what the mail server answers.
+    /// Sends a test email with the current settings, and shows the SMTP server's response.
     #[command(
         after_help = "Examples:\n  castor mail test jane@example.edu\n  castor mail test jane@example.edu --json\n\n\
-        The node that you ask sends it. Try each node once, because a mail server may not take mail from all of them. Exit \
-        codes: 0 the mail server has taken the mail, 1 it has not, 2 wrong usage."
+        The node that you query sends the email. Test each node once, because the SMTP server \
+        may not accept mail from all of them. Exit codes: 0 the server accepted the email, 1 it \
+        did not, 2 usage error."
     )]
     Test {
-        /// Who gets the mail.
+        /// Recipient's email address.
         address: String,
         #[command(flatten)]
         node: NodeArgs,

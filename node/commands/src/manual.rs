@@ -12,11 +12,11 @@ use clap_mangen::roff::{Roff, roman};
 
 use super::{Castor, Done};
 
-/// Writes man pages and the completions of bash, zsh and fish.
+/// Writes man pages and shell completions for bash, zsh and fish.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  castor manual /usr/local/share")]
 pub(super) struct ManualArgs {
-    /// Folder for man/, bash-completion/, zsh/ and fish/.
+    /// Directory in which to create man/, bash-completion/, zsh/ and fish/.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }

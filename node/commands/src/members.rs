@@ -9,7 +9,7 @@ use castor_api::members::{Judged, Members};
 use castor_api::status::{Member, order};
 use castor_proto::ids::NodeName;
 
-/// Shows the members of the cluster, removes those that are gone for good, and bans those that must not come back.
+/// Lists cluster members, removes decommissioned nodes, and bans nodes that must not rejoin.
 #[derive(Debug, Args)]
 pub(super) struct MembersArgs {
     #[command(subcommand)]
@@ -18,7 +18,7 @@ pub(super) struct MembersArgs {
 
 #[derive(Debug, Subcommand)]
 enum MembersCommand {
-    /// Lists all members that this node knows.
+    /// Lists all members known to this node.
     #[command(after_help = "Example:\n  castor members list --json")]
     List {
         #[command(flatten)]
@@ -27,15 +27,16 @@ enum MembersCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Removes a node that is gone for good from the cluster; refused while the node is running.
+    /// Removes a decommissioned node from the cluster. Fails if the node is still running.
     #[command(
         after_help = "Examples:\n  castor members remove cas3\n  castor members remove cas3 --json && castor \
-        status\n\nFor some seconds after a node has stopped it still counts as running. A removed node is not \
-        banned: if you start it again, it joins the cluster again. Exit codes: 0 removed, 1 there is no such node, \
-        or it is running, 2 wrong usage."
+        status\n\n\
+        A node is still considered running for a few seconds after it stops. A removed node is \
+        not banned: it rejoins the cluster if you start it again. Exit codes: 0 removed, 1 the \
+        node is unknown or still running, 2 usage error."
     )]
     Remove {
-        /// Name of the node, as `castor members list` shows it.
+        /// Node name, as shown by `castor members list`.
         #[arg(value_name = "NODE")]
         name: String,
         #[command(flatten)]
@@ -44,15 +45,17 @@ enum MembersCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Refuses a node for good, running or not, and changes to a key that it does not have.
+    /// Bans a node, whether or not it is running, and rotates to a key that it does not have.
     #[command(
-        after_help = "Examples:\n  castor members ban cas3\n  castor members unban cas3\n\nAll nodes refuse it within a \
-        second, and after every restart. Take it out of the proxy too. A node that somebody else has taken over knew all \
-        sessions: `castor keys list` and `castor keys remove KEY --force` end those that began before. Exit codes: 0 banned, \
-        1 not all nodes have the new key yet, 2 wrong usage."
+        after_help = "Examples:\n  castor members ban cas3\n  castor members unban cas3\n\n\
+        All nodes reject the banned node within a second, and the ban survives restarts. Also \
+        remove the node from the load balancer. A compromised node had access to all sessions: \
+        use `castor keys list` and `castor keys remove KEY --force` to end those that began \
+        before the ban. Exit codes: 0 banned, 1 not all nodes have the new key yet, 2 usage \
+        error."
     )]
     Ban {
-        /// Name of the node.
+        /// Node name.
         #[arg(value_name = "NODE")]
         name: String,
         #[command(flatten)]
@@ -61,10 +64,10 @@ enum MembersCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Lets a banned node in again.
+    /// Lifts the ban on a node.
     #[command(after_help = "Example:\n  castor members unban cas3")]
     Unban {
-        /// Name of the node.
+        /// Node name.
         #[arg(value_name = "NODE")]
         name: String,
         #[command(flatten)]

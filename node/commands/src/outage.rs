@@ -11,15 +11,15 @@ use castor_api::lifecycle::{State, WITHOUT_QUORUM_MAX, WithoutQuorum};
 use castor_config::types::Period;
 use castor_config::value::Value as _;
 
-/// Lets a waiting node become ready without its peers, after a disaster.
+/// Lets a waiting node become ready without its peers, for disaster recovery.
 ///
-/// A node waits if a peer has refused it, or if it has not met a majority of cluster.expect. Run this on one node only,
-/// and only if the others are gone: it starts a new cluster without their sessions. Other nodes then sync from it.
+/// A node waits if a peer has rejected it, or if it has not reached a majority of cluster.expect.
+/// Run this on one node only, and only if the others are lost: it starts a new cluster without
+/// their sessions. Other nodes then sync from this one.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  castor status\n  castor start-alone\n\nExit codes: 0 the node has started, 1 it could not be \
-    asked, 2 wrong usage, 3 it is still not ready."
-)]
+#[command(after_help = "Example:\n  castor status\n  castor start-alone\n\n\
+    Exit codes: 0 the node has started, 1 it could not be queried, 2 usage error, 3 it is still \
+    not ready.")]
 pub(super) struct StartAloneArgs {
     #[command(flatten)]
     node: NodeArgs,
@@ -41,20 +41,21 @@ pub(super) fn start_alone(args: &StartAloneArgs) -> Done {
     }
 }
 
-/// Lets this node accept TOTP codes and passkeys without the MFA quorum, for some hours.
+/// Temporarily lets this node accept TOTP codes and passkeys without the MFA quorum.
 ///
-/// Use it when most of factors.voters are down. If they are only behind a partition, a code may be accepted once on each
-/// side, and a factor that was just removed may still work. It applies to this node only, and ends when the node restarts.
-/// Without an option, it shows the present state.
+/// Use it when a majority of factors.voters is down. If they are only cut off by a partition, a
+/// code may be accepted once on each side, and a factor that was just removed may still work. It
+/// applies to this node only, and ends when the node restarts. Without an option, the command shows
+/// the current state.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor factors without-quorum --for 4h\n  castor factors without-quorum --off"
 )]
 pub(super) struct WithoutQuorumArgs {
-    /// For how long, at most 24h.
+    /// Duration, at most 24h.
     #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
     time: Option<Duration>,
-    /// Ends it now.
+    /// Requires the quorum again, immediately.
     #[arg(long, conflicts_with = "time")]
     off: bool,
     #[command(flatten)]

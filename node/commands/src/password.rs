@@ -18,7 +18,7 @@ use castor_config::clock::Rng;
 /// Longest line that is read.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// Makes password hashes.
+/// Generates password hashes.
 #[derive(Debug, Args)]
 pub(super) struct PasswordArgs {
     #[command(subcommand)]

@@ -14,7 +14,7 @@ use super::{Done, Failure, print, renewal, say};
 use castor_config::clock::{Clock, Rng};
 use castor_config::files::{self, PRIVATE, PUBLIC};
 
-/// Makes the cluster's authority, its key ring, and node certificates.
+/// Creates the cluster CA, the key ring and node certificates.
 #[derive(Debug, Args)]
 pub(super) struct PkiArgs {
     #[command(subcommand)]
@@ -23,60 +23,60 @@ pub(super) struct PkiArgs {
 
 #[derive(Debug, Subcommand)]
 enum PkiCommand {
-    /// Makes the authority of a new cluster (ca.pem, ca.key) and its key ring (keyring).
+    /// Creates the CA (ca.pem, ca.key) and the key ring (keyring) of a new cluster.
     #[command(
         after_help = "Example:\n  castor pki init --cluster example --dir ./pki\n\n\
-        Give ca.pem and keyring to every node. Keep ca.key elsewhere: who has it can make\n\
-        nodes of this cluster."
+        Copy ca.pem and keyring to every node. Keep ca.key elsewhere: anyone who has it can add \
+        nodes to this cluster."
     )]
     Init {
-        /// Name of the cluster, as in cluster.name.
+        /// Cluster name, as in cluster.name.
         #[arg(long, value_name = "NAME")]
         cluster: String,
-        /// Folder for the files; made when it is missing.
+        /// Output directory. It is created if necessary.
         #[arg(long, value_name = "DIR", default_value = "pki")]
         dir: PathBuf,
-        /// Days that the authority is valid.
+        /// Validity of the CA certificate in days.
         #[arg(long, value_name = "DAYS", default_value_t = 3650)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: u32,
-        /// Replaces files that exist.
+        /// Overwrites existing files.
         #[arg(long)]
         force: bool,
     },
     /// Issues the first certificate of a node: node.pem and node.key.
     #[command(
         after_help = "Example:\n  castor pki issue cas1 --dir ./pki --out ./cas1\n\n\
-        `castor pki renew` issues the next one."
+        Use `castor pki renew` to renew it."
     )]
     Issue(IssueArgs),
-    /// Issues certificates anew, in place of the old ones: a node's, all of a cluster, or those of another authority.
+    /// Renews the certificate of one node or of all nodes, or replaces the cluster CA.
     #[command(
         after_help = "Examples:\n  castor pki renew cas1 --dir ./pki --out ./cas1\n  \
         castor pki renew --all --dir cluster/authority\n  castor pki renew --authority --dir cluster/authority\n\n\
-        A running node takes the new files when they change. --authority replaces the authority in three steps, and says what \
-        to do between them; nobody is signed out."
+        A running node reloads the files when they change. --authority replaces the CA in three \
+        steps and prints what to do between them. No user is logged out."
     )]
     Renew(RenewArgs),
 }
 
 #[derive(Debug, Args)]
 struct IssueArgs {
-    /// Name of the node, as in node.name.
+    /// Node name, as in node.name.
     #[arg(value_name = "NODE", value_parser = node_name)]
     node: NodeName,
-    /// Folder with ca.pem and ca.key.
+    /// Directory with ca.pem and ca.key.
     #[arg(long, value_name = "DIR", default_value = "pki")]
     dir: PathBuf,
-    /// Folder for node.pem and node.key; made when it is missing. By default the node's name in
-    /// --dir.
+    /// Output directory for node.pem and node.key. It is created if necessary. Defaults to a
+    /// directory in --dir named after the node.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Days that the certificate is valid.
+    /// Validity of the certificate in days.
     #[arg(long, value_name = "DAYS", default_value_t = 825)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
-    /// Replaces files that exist.
+    /// Overwrites existing files.
     #[arg(long)]
     force: bool,
 }
@@ -84,27 +84,27 @@ struct IssueArgs {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("whose").required(true))]
 struct RenewArgs {
-    /// Name of the node, as in node.name.
+    /// Node name, as in node.name.
     #[arg(value_name = "NODE", value_parser = node_name, group = "whose")]
     node: Option<NodeName>,
-    /// Every certificate in --dir and in the folders of the nodes there.
+    /// Renews every certificate in --dir and in its node directories.
     #[arg(long, group = "whose", conflicts_with_all = ["out", "days"])]
     all: bool,
-    /// The authority itself, and all certificates by the new one.
+    /// Replaces the CA itself, and reissues all certificates with the new CA.
     #[arg(long, group = "whose", conflicts_with_all = ["out", "days"])]
     authority: bool,
-    /// Folder with ca.pem and ca.key.
+    /// Directory with ca.pem and ca.key.
     #[arg(long, value_name = "DIR", default_value = "pki")]
     dir: PathBuf,
-    /// Folder for node.pem and node.key; made when it is missing. By default the node's name in
-    /// --dir.
+    /// Output directory for node.pem and node.key. It is created if necessary. Defaults to a
+    /// directory in --dir named after the node.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Days that the certificate is valid.
+    /// Validity of the certificate in days.
     #[arg(long, value_name = "DAYS", default_value_t = 825)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=3650))]
     days: u32,
-    /// Accepted for the sake of older scripts: the certificate is replaced in any case.
+    /// Accepted for compatibility with older scripts. The certificate is always replaced.
     #[arg(long, hide = true)]
     force: bool,
 }

@@ -14,9 +14,9 @@ use castor_config::Period;
 use castor_config::value::Value as _;
 use castor_config::words::count_of;
 
-/// Lists, shows and ends sessions.
+/// Lists, shows and ends SSO sessions.
 #[derive(Debug, Args)]
-#[command(after_help = "Sessions are named by a handle; ticket ids are never shown.")]
+#[command(after_help = "Sessions are identified by a handle. Ticket ids are never shown.")]
 pub(super) struct SessionsArgs {
     #[command(subcommand)]
     command: SessionsCommand,
@@ -24,14 +24,14 @@ pub(super) struct SessionsArgs {
 
 #[derive(Debug, Subcommand)]
 enum SessionsCommand {
-    /// Lists the sessions of the whole cluster, the most recently used first.
+    /// Lists the SSO sessions of the whole cluster, most recently used first.
     #[command(after_help = "Examples:\n  castor sessions list --user jane\n  \
         castor sessions list --older-than 2h --json\n  \
         castor sessions list --service https://reports.example.org/ --address 192.0.2.7")]
     List {
         #[command(flatten)]
         which: FilterArgs,
-        /// Largest number of results, up to 10000.
+        /// Maximum number of results, up to 10000.
         #[arg(long, default_value_t = 100)]
         limit: usize,
         #[command(flatten)]
@@ -40,13 +40,13 @@ enum SessionsCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Shows one session with its visited applications.
+    /// Shows one session and its visited services.
     #[command(
         after_help = "Examples:\n  castor sessions show 6f2d0c9a41b7e85d3c10\n  \
         castor sessions show 6f2d0c9a41b7e85d3c10 --json"
     )]
     Show {
-        /// Handle of the session, from `castor sessions list`.
+        /// Session handle, as shown by `castor sessions list`.
         handle: String,
         #[command(flatten)]
         node: NodeArgs,
@@ -54,14 +54,14 @@ enum SessionsCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Ends sessions, with all their tickets, on every node.
+    /// Ends sessions and revokes all their tickets, on every node.
     #[command(
         after_help = "Examples:\n  castor sessions end 6f2d0c9a41b7e85d3c10\n  \
         castor sessions end --user jane\n  \
         castor sessions end --older-than 7d --json"
     )]
     End {
-        /// Handle of one session, from `castor sessions list`.
+        /// Handle of one session, as shown by `castor sessions list`.
         #[arg(conflicts_with_all = ["user", "service", "address", "older_than"])]
         handle: Option<String>,
         #[command(flatten)]
@@ -74,19 +74,19 @@ enum SessionsCommand {
     },
 }
 
-/// Which sessions; all that is given must hold.
+/// Session filters. A session must match all of them.
 #[derive(Clone, Debug, Args)]
 struct FilterArgs {
-    /// Name of the user.
+    /// User name.
     #[arg(long)]
     user: Option<String>,
-    /// Part of the URL of a visited application.
+    /// Part of the URL of a visited service.
     #[arg(long)]
     service: Option<String>,
-    /// Address of the browser at sign-in.
+    /// IP address of the browser at login.
     #[arg(long)]
     address: Option<String>,
-    /// Signed in at least this long ago: seconds, or a duration such as 90m, 2h or 7d.
+    /// Minimum time since login: seconds, or a duration such as 90m, 2h or 7d.
     #[arg(long, value_name = "AGE", value_parser = age)]
     older_than: Option<u64>,
 }

@@ -22,7 +22,7 @@ pub(super) const SETTINGS: Kind = Kind {
     has_fields: false,
 };
 
-/// Reads and changes settings that all nodes of the cluster share.
+/// Shows and changes cluster-wide settings.
 #[derive(Debug, Args)]
 pub(super) struct SettingsArgs {
     #[command(subcommand)]
@@ -40,11 +40,9 @@ struct NodeAndFormat {
 
 #[derive(Debug, Subcommand)]
 enum SettingsCommand {
-    /// Lists the settings of the cluster, with who set them.
-    #[command(
-        after_help = "Example:\n  castor settings list\n\ncastor config show --running shows every key and what is in \
-        force."
-    )]
+    /// Lists the cluster-wide settings and who set them.
+    #[command(after_help = "Example:\n  castor settings list\n\n\
+        castor config show --running shows the effective value of every setting.")]
     List {
         #[command(flatten)]
         asked: NodeAndFormat,
@@ -52,62 +50,65 @@ enum SettingsCommand {
     /// Prints the value of one setting.
     #[command(after_help = "Example:\n  castor settings get tickets.tgt.idle")]
     Get {
-        /// The key, as in the configuration.
+        /// Name of the setting, as in the configuration file.
         key: String,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Sets a key for the whole cluster, at once and without a restart.
+    /// Changes a setting on all nodes, immediately and without a restart.
     #[command(
         after_help = "Examples:\n  castor settings set tickets.tgt.idle 1h\n  castor settings set web.notice.text.en \
-        'Maintenance tonight from 22:00'\n\nA key in a node's own file counts more there; the command names such nodes."
+        'Maintenance tonight from 22:00'\n\n\
+        A node's own configuration file takes precedence. The command lists the nodes that \
+        override the setting."
     )]
     Set {
-        /// The key, as in the configuration.
+        /// Name of the setting, as in the configuration file.
         key: String,
-        /// The value, as on the command line of `--set`.
+        /// The value, in the same format as for `--set`.
         value: String,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Removes a setting of the cluster: each node goes back to its own value, or to the default.
+    /// Removes a cluster-wide setting. Each node reverts to its own value or to the default.
     #[command(after_help = "Example:\n  castor settings unset tickets.tgt.idle")]
     Unset {
-        /// The key, as in the configuration.
+        /// Name of the setting, as in the configuration file.
         key: String,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Shows who changed a setting, when, and its values.
+    /// Shows the history of a setting: its values, who set them, and when.
     #[command(after_help = "Example:\n  castor settings history tickets.tgt.idle")]
     History {
-        /// The key, as in the configuration.
+        /// Name of the setting, as in the configuration file.
         key: String,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Sets a key to an earlier value again.
+    /// Restores an earlier value of a setting.
     #[command(
         after_help = "Example:\n  castor settings restore tickets.tgt.idle 0.1766300000000.0.cas1"
     )]
     Restore {
-        /// The key, as in the configuration.
+        /// Name of the setting, as in the configuration file.
         key: String,
-        /// Number of the version, from `castor settings history`.
+        /// Version, as shown by `castor settings history`.
         version: String,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Prints all settings of the cluster as JSON, for `castor settings import`.
+    /// Prints all cluster-wide settings as JSON, for `castor settings import`.
     #[command(after_help = "Example:\n  castor settings export > settings.json")]
     Export {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Sets all keys of a file that `castor settings export` wrote; other settings stay.
+    /// Applies all settings from a file written by `castor settings export`. Other settings are not
+    /// changed.
     #[command(after_help = "Example:\n  castor settings import settings.json")]
     Import {
-        /// The file.
+        /// File to import.
         file: PathBuf,
         #[command(flatten)]
         asked: NodeAndFormat,

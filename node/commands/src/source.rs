@@ -9,25 +9,26 @@ use clap::Args;
 
 use super::Failure;
 
-/// Runs one node until it gets SIGTERM.
+/// Runs one node until it receives SIGTERM.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor serve\n  castor serve --config ./castor.toml --set \
-    http.listen=127.0.0.1:9443\n\nSIGTERM drains the node and stops it; a second SIGTERM stops it at once. SIGHUP \
-    reads\ncertificates, users, service definitions, templates and the keys marked *reload* again."
+    http.listen=127.0.0.1:9443\n\n\
+    SIGTERM drains the node and stops it; a second SIGTERM stops it immediately. SIGHUP reloads \
+    certificates, users, service definitions, templates and the settings marked *reload*."
 )]
 pub(super) struct ServeArgs {
     #[command(flatten)]
     pub(super) source: SourceArgs,
 }
 
-/// Where the configuration comes from.
+/// Configuration sources.
 #[derive(Clone, Debug, Args)]
 pub(super) struct SourceArgs {
-    /// The configuration file.
+    /// Configuration file.
     #[arg(long, value_name = "FILE", default_value = config::DEFAULT_FILE)]
     pub(super) config: PathBuf,
-    /// Sets one key; overrides the file and the environment. Can be repeated.
+    /// Sets one setting, overriding the file and the environment. Can be repeated.
     #[arg(long, value_name = "SECTION.KEY=VALUE")]
     pub(super) set: Vec<String>,
 }

@@ -14,14 +14,16 @@ const AT_A_GLANCE: usize = 8;
 /// From this lag on the summary names a peer, seconds. Changes take a third of a second at most while nothing is wrong.
 const BEHIND: f64 = 1.0;
 
-/// Shows this node and its cluster; exits with 3 if a member is not ready or a seed does not answer.
+/// Shows the status of this node and its cluster. Exits with 3 if a member is not ready or a seed
+/// is unreachable.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor status\n  castor status --json --socket /run/castor/admin.sock\n\n\
-    Columns: LAG s is the age in seconds of the oldest change that the other node has not acknowledged, BACKLOG the \
-    number of such changes, CLOCK s the difference between its clock and this node's, INCARNATION a number that \
-    changes at every start of the node.\n\nIn the table of links, a row is what one node reaches: yes, NO, or ? if that node \
-    cannot be heard."
+    Columns: LAG s is the age in seconds of the oldest change that the peer has not \
+    acknowledged. BACKLOG is the number of unacknowledged changes. CLOCK s is the clock skew \
+    between the peer and this node. INCARNATION is a number that changes each time the node \
+    starts.\n\nIn the table of links, each row shows which peers one node can reach: yes, NO, or \
+    ? if there is no report from that node."
 )]
 pub(super) struct StatusArgs {
     #[command(flatten)]

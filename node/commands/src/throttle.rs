@@ -9,9 +9,9 @@ use super::table::{self, Column, cell, harmless};
 use super::{Done, Failure, print, print_json, say};
 use castor_api::throttles::{Cleared, Throttle, Throttles};
 
-/// Shows who is throttled after failed sign-ins, and lets them sign in again.
+/// Shows and clears lockouts after failed logins (rate limits).
 #[derive(Debug, Args)]
-#[command(after_help = "Any node shows and clears for the whole cluster.")]
+#[command(after_help = "You can run these commands on any node; they apply to the whole cluster.")]
 pub(super) struct ThrottleArgs {
     #[command(subcommand)]
     command: ThrottleCommand,
@@ -19,11 +19,12 @@ pub(super) struct ThrottleArgs {
 
 #[derive(Debug, Subcommand)]
 enum ThrottleCommand {
-    /// Lists the users and addresses that are throttled, the latest failure first.
+    /// Lists throttled users and IP addresses, most recent failure first.
     ///
-    /// Names that no users file or directory has are shown as `-` and not stored, because people
-    /// sometimes type their password into that field. `--user` finds them all the same. With `client` under BY,
-    /// USER is the client id of an application with a wrong secret. `device` stands for wrong codes of devices.
+    /// Names that are not in any users file or directory are shown as `-` and are not stored,
+    /// because users sometimes type their password into the user name field. `--user` still finds
+    /// them. If BY is `client`, USER is the id of a client that sent a wrong secret. `device` means
+    /// wrong codes in the device grant.
     #[command(
         after_help = "Examples:\n  castor throttle list\n  castor throttle list --all --user jane\n  \
         castor throttle list --address 192.0.2.7 --json"
@@ -31,10 +32,10 @@ enum ThrottleCommand {
     List {
         #[command(flatten)]
         who: WhoArgs,
-        /// Lists also those who have failed but may still try.
+        /// Also lists those with failures who are not locked out.
         #[arg(long)]
         all: bool,
-        /// Largest number of results, up to 10000.
+        /// Maximum number of results, up to 10000.
         #[arg(long, default_value_t = 100)]
         limit: usize,
         #[command(flatten)]
@@ -43,16 +44,16 @@ enum ThrottleCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Lets throttled users or addresses sign in again at once, on every node.
+    /// Clears the lockout of users or IP addresses immediately, on every node.
     #[command(after_help = "Examples:\n  castor throttle clear --user jane\n  \
         castor throttle clear --address 192.0.2.7\n  castor throttle clear --all")]
     Clear {
-        /// Handle of one line of `castor throttle list`.
+        /// Handle of one entry, as shown by `castor throttle list`.
         #[arg(conflicts_with_all = ["user", "address", "all"])]
         handle: Option<String>,
         #[command(flatten)]
         who: WhoArgs,
-        /// Everybody.
+        /// Clears all entries.
         #[arg(long, conflicts_with_all = ["user", "address"])]
         all: bool,
         #[command(flatten)]
@@ -63,13 +64,14 @@ enum ThrottleCommand {
     },
 }
 
-/// Who; all that is given must hold.
+/// Filters. An entry must match all of them.
 #[derive(Clone, Debug, Args)]
 struct WhoArgs {
-    /// Name of the user, or client id of the application.
+    /// User name or client id.
     #[arg(long)]
     user: Option<String>,
-    /// Address that the failed sign-ins came from. All IPv6 addresses of one /64 count as the same.
+    /// IP address that the failed logins came from. IPv6 addresses in the same /64 are treated as
+    /// one address.
     #[arg(long)]
     address: Option<String>,
 }

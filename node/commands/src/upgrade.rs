@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::client::{Client, NodeArgs};
 use super::{Done, print_json, say};
 
-/// Ends the upgrade of a cluster to this release.
+/// Finishes a rolling upgrade of the cluster.
 #[derive(Debug, Args)]
 pub(super) struct UpgradeArgs {
     #[command(subcommand)]
@@ -14,11 +14,12 @@ pub(super) struct UpgradeArgs {
 
 #[derive(Debug, Subcommand)]
 enum UpgradeCommand {
-    /// Rules out a rollback: from then on nodes may write what the previous release cannot read, and refuse it if its wire
-    /// version is older.
+    /// Finishes a rolling upgrade and rules out a rollback. Nodes may then write data that the
+    /// previous release cannot read, and reject that release if its wire version is older.
     #[command(after_help = "Example:\n  castor status && castor upgrade finish\n\n\
-        Once for the whole cluster, when all nodes run the new release. Until then every node can go back. A new cluster needs \
-        no such word. Exit codes: 0 it is finished, 1 some node is not there yet, 2 wrong usage.")]
+        Run it once for the whole cluster, when all nodes run the new release. Until then, any \
+        node can be rolled back. A new cluster does not need this command. Exit codes: 0 \
+        finished, 1 a node is not ready for it yet, 2 usage error.")]
     Finish {
         #[command(flatten)]
         node: NodeArgs,

@@ -8,22 +8,22 @@ use super::types::{AuditOutput, SyslogTarget};
 section! {
     /// The [audit log](audit.md).
     pub struct Audit("audit") {
-        /// Output for audit events.
+        /// Destination of audit events.
         output: AuditOutput = "stdout", Reload;
-        /// File for `audit.output = "file"`, with mode 0640. To rotate it, rename it and send
-        /// SIGHUP.
+        /// File for `audit.output = "file"`, created with mode 0640. To rotate it, rename it and
+        /// send SIGHUP.
         file: Option<PathBuf> = "", Reload;
         /// Address for `audit.output = "syslog"`: `unix:PATH`, `udp:ADDRESS:PORT`, `tcp:HOST:PORT` or
         /// `tls:HOST:PORT`.
         syslog: SyslogTarget = "unix:/dev/log", Reload;
-        /// PEM file with certificate authorities to trust for `tls:`, in addition to those of the system.
+        /// PEM file with CA certificates to trust for `tls:`, in addition to the system's.
         ca_file: Option<PathBuf> = "", Reload;
-        /// PEM file with a certificate for this node, if the collector wants one over `tls:`.
+        /// PEM file with this node's client certificate, if the collector requires one for `tls:`.
         certificate: Option<PathBuf> = "", Reload;
-        /// PEM file with the key of `audit.certificate`.
+        /// PEM file with the private key of `audit.certificate`.
         key: Option<PathBuf> = "", Reload;
-        /// Largest number of events that wait for a slow output or an absent collector. Castor drops and
-        /// counts further ones; requests never wait.
+        /// Maximum number of events queued for a slow output or an unreachable collector. Further
+        /// events are dropped and counted; requests are never blocked.
         queue: usize = "10000" in "100"..="1000000", Reload;
     }
 }

@@ -10,26 +10,28 @@ use super::upstream::Upstreams;
 use super::value::{ListItem, Mismatch, Value, from_string};
 
 section! {
-    /// How people sign in.
+    /// User authentication.
     pub struct Authn("authn") {
-        /// LDAP directories, with one table `[[authn.ldap]]` for each. Castor asks the users file
-        /// first, then the directories in this order. [Directories](../operating/directory.md)
-        /// lists the keys of such a table.
+        /// LDAP directories, one `[[authn.ldap]]` table each. Castor searches the users file first,
+        /// then the directories in this order. See [Directories](../operating/directory.md) for the
+        /// settings of a table.
         ldap: Directories = "", Reload;
-        /// Further sources of attributes: databases, files and directories, with one table
-        /// `[[authn.attributes]]` for each. [Attributes](../operating/attributes.md) lists the keys
-        /// of such a table.
+        /// Additional attribute sources (databases, files and directories), one
+        /// `[[authn.attributes]]` table each. See [Attributes](../operating/attributes.md) for the
+        /// settings of a table.
         attributes: AttributeSources = "", Reload;
-        /// Other providers at which people sign in, with one table `[[authn.upstream]]` for each.
-        /// [Other providers](../operating/upstream.md) lists the keys of such a table.
+        /// External identity providers (IdPs) for delegated authentication, one
+        /// `[[authn.upstream]]` table each. See [External IdPs](../operating/upstream.md) for the
+        /// settings of a table.
         upstream: Upstreams = "", Reload;
-        /// Whether the login page asks for a password beside the providers of `authn.upstream`. If not,
-        /// operators find the form at `/login?choose=password`.
+        /// Whether the login page shows the password form next to the external IdPs in
+        /// `authn.upstream`. If it is hidden, operators can still reach it at
+        /// `/login?choose=password`.
         show_password: bool = "true", Reload;
-        /// Domains that people may type with their user name. With `EXAMPLE` and `example.edu`,
-        /// Castor takes `EXAMPLE\ada` and `ada@example.edu` for `ada`. Names with other domains stay
-        /// as they are. Leave it empty if the accounts themselves have such names. Must be the same
-        /// on every node.
+        /// Domains to strip from the user name at login. With `EXAMPLE` and `example.edu`, both
+        /// `EXAMPLE\ada` and `ada@example.edu` become `ada`. Names with other domains are not
+        /// changed. Leave it empty if the account names themselves include a domain. Must be the
+        /// same on every node.
         drop_domains: Vec<Domain> = "", Shared;
     }
     sections {
@@ -37,7 +39,7 @@ section! {
         file: AuthnFile,
         /// Password hashing.
         password: AuthnPassword,
-        /// Throttling of failed sign-ins.
+        /// Rate limits for failed logins.
         throttle: AuthnThrottle,
     }
 }
@@ -45,12 +47,12 @@ section! {
 section! {
     /// The users file.
     pub struct AuthnFile("authn.file") {
-        /// TOML file with users, their password hashes (Argon2id, made by `castor password hash`)
-        /// and attributes. A changed file takes effect without a restart.
+        /// TOML file with users, their attributes and their password hashes (Argon2id, from
+        /// `castor password hash`). Changes to the file take effect without a restart.
         path: PathBuf = "/etc/castor/users.toml", Restart;
-        /// Whether people may type their user name in upper or lower case. Applications get the
-        /// name as the file has it. If two names differ only in case, people must type them
-        /// exactly. Must be the same on every node.
+        /// Whether user names are case-insensitive at login. Services receive the name as it is
+        /// written in the file. Names that differ only in case must be typed exactly. Must be the
+        /// same on every node.
         ignore_case: bool = "false", Shared;
     }
 }
@@ -58,40 +60,40 @@ section! {
 section! {
     /// Password hashing.
     pub struct AuthnPassword("authn.password") {
-        /// Threads that check passwords. They run at low priority, so that many sign-ins do not
-        /// slow down validations. Each needs about 19 MiB of memory while it works. If unset, one
-        /// for each processor.
+        /// Number of threads that verify passwords. They run at low priority, so a burst of logins
+        /// does not slow down ticket validation. Each uses about 19 MiB of memory while it is
+        /// hashing. Defaults to one per CPU.
         threads: Option<usize> = "" in "1"..="64", Restart;
-        /// Largest number of sign-ins that wait for such a thread. Further ones get a page that
-        /// asks to try again.
+        /// Maximum number of logins waiting for a password thread. When the queue is full, users
+        /// are asked to try again.
         queue: usize = "64" in "1"..="10000", Shared;
     }
 }
 
 section! {
-    /// [Throttling](../operating/throttling.md) of failed sign-ins, counted for the whole cluster.
-    /// After too many failures Castor refuses sign-ins for a while with 423 and does not check the
-    /// password. These keys must be the same on every node.
+    /// [Rate limits](../operating/throttling.md) for failed logins (brute-force protection),
+    /// counted across the cluster. After too many failures, Castor temporarily rejects logins with
+    /// status 423 without checking the password. These settings must be the same on every node.
     pub struct AuthnThrottle("authn.throttle") {
-        /// Whether Castor counts wrong passwords and throttles. Switch it off for a load test that
-        /// signs in many people, or with wrong passwords, from one address. Wrong codes of second
-        /// factors always count.
+        /// Whether Castor counts wrong passwords and throttles logins. Turn it off for a load test
+        /// that logs in many users, or sends wrong passwords, from one IP address. Wrong MFA codes
+        /// are always counted.
         enabled: bool = "true", Shared;
-        /// Failures of one user name from one address within `authn.throttle.window` that start a
-        /// pause.
+        /// Number of failures for one user name from one IP address, within
+        /// `authn.throttle.window`, that triggers a lockout.
         user_failures: usize = "5" in "1"..="1000", Shared;
-        /// Failures from one address within `authn.throttle.window`, with any user names, that
-        /// start a pause for everybody at that address. All IPv6 addresses with the same first 64
-        /// bits count as one.
+        /// Number of failures from one IP address for any user names, within
+        /// `authn.throttle.window`, that locks out all users at that address. IPv6 addresses in the
+        /// same /64 are treated as one address.
         address_failures: usize = "100" in "1"..="100000", Shared;
-        /// How long a failure counts, in whole minutes.
+        /// Period over which failures are counted, in whole minutes.
         window: Period = "15m" in "1m"..="1h", Shared;
-        /// Length of the first pause. Each further failure doubles it.
+        /// Duration of the first lockout. Each further failure doubles it.
         first_delay: Period = "5s" in "1s"..="10m", Shared;
-        /// Longest pause.
+        /// Maximum duration of a lockout.
         max_delay: Period = "5m" in "1s"..="1h", Shared;
-        /// Addresses that many people share, such as the gateway of a campus. There failures count
-        /// for a user name at an address only, not for the whole address.
+        /// IP addresses that many users share, such as a campus NAT gateway. For these, only the
+        /// limit per user name applies, not the limit for the whole address.
         shared_addresses: Vec<Cidr> = "", Shared;
     }
 }

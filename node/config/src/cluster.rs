@@ -7,50 +7,53 @@ use super::schema::{Reader, section};
 use super::types::{HostPort, Period};
 
 section! {
-    /// The other nodes, and how this one reaches them.
+    /// Cluster membership and replication.
     pub struct Cluster("cluster") {
-        /// Name of the cluster, the same on every node. Nodes refuse those of another cluster.
+        /// Name of the cluster. It must be the same on every node; nodes of another cluster are
+        /// rejected.
         name: String = "castor", Restart;
-        /// UDP address for replication and gossip. `[::]` accepts IPv4 as well.
+        /// UDP address for replication and gossip. `[::]` also accepts IPv4.
         listen: SocketAddr = "0.0.0.0:8445", Restart;
-        /// Address at which the other nodes reach this one. Needed when `cluster.seeds` is set and
-        /// `cluster.listen` is 0.0.0.0 or ::. It may be a host name whose address changes. If the
-        /// name leads to this host alone, such as 127.0.1.1, the others are told the address from
-        /// which this node reaches them.
+        /// Address at which peers reach this node. Required if `cluster.seeds` is set and
+        /// `cluster.listen` is 0.0.0.0 or ::. It may be a host name whose IP address changes. If
+        /// the name resolves only to a local address, such as 127.0.1.1, the node advertises the
+        /// source address of its traffic to the peers instead.
         advertise: Option<HostPort> = "", Restart;
-        /// Nodes that this one contacts to find the cluster. The list may be the same on all nodes,
-        /// its own address included, or be one name that resolves to all of them. With an empty
-        /// list the node is a cluster of its own until another node contacts it.
+        /// Nodes to contact in order to join the cluster. All nodes can use the same list, even if
+        /// it includes their own address, or a single DNS name that resolves to all nodes. With an
+        /// empty list, the node forms a single-node cluster until another node contacts it.
         seeds: Vec<HostPort> = "", Restart;
-        /// PEM file with the certificate of the cluster's certificate authority, or with several.
+        /// PEM file with the certificate of the cluster CA. It may contain several CA certificates.
         ca_file: PathBuf = "/etc/castor/pki/ca.pem", Restart;
-        /// PEM file with this node's certificate. A changed file takes effect without a restart.
+        /// PEM file with this node's certificate. Changes to the file take effect without a
+        /// restart.
         certificate: PathBuf = "/etc/castor/pki/node.pem", Restart;
-        /// PEM file with this node's private key. A changed file takes effect without a restart.
+        /// PEM file with this node's private key. Changes to the file take effect without a
+        /// restart.
         key: PathBuf = "/etc/castor/pki/node.key", Restart;
         /// File with the cluster key ring.
         keyring_file: PathBuf = "/etc/castor/pki/keyring", Restart;
-        /// When the key that seals is this old, the nodes change to a new one by themselves. If
-        /// unset, only `castor keys rotate` changes it.
+        /// Age of the current cluster key at which the nodes rotate it automatically. If unset,
+        /// only `castor keys rotate` rotates it.
         rotate_keys_after: Option<Period> = "" in "1m"..="3650d", Shared;
-        /// How long a starting node waits for seeds that do not answer. After that it serves
-        /// without them, unless a peer has refused it or `cluster.expect` is set.
+        /// How long a starting node waits for unreachable seeds. It then serves without them,
+        /// unless a peer has rejected it or `cluster.expect` is set.
         bootstrap_wait: Period = "5s" in "0s"..="10m", Restart;
-        /// Number of nodes that the cluster should have, for orchestrators such as Kubernetes. An
-        /// empty node is then ready only after it has synced from a ready node, or has met a
-        /// majority of this number. `castor start-alone` overrides that.
+        /// Expected number of nodes, for orchestrators such as Kubernetes. If set, an empty node
+        /// becomes ready only after its initial sync from a ready node, or after it has reached a
+        /// majority of this number. `castor start-alone` overrides this.
         expect: Option<usize> = "" in "1"..="30", Restart;
-        /// How long a stopping node may take to finish requests and to send its last changes to the
-        /// others.
+        /// How long a stopping node may take to finish open requests and replicate its last
+        /// changes.
         drain_timeout: Period = "15s" in "1s"..="10m", Restart;
-        /// A node that has been silent for this long is removed from the list of members.
+        /// How long a node may be unreachable before it is removed from the member list.
         forget_after: Period = "24h" in "1m"..="30d", Restart;
-        /// Number of nodes that store a service ticket and decide by majority whether it is still
-        /// unused, the issuer included. It must be odd.
+        /// Number of nodes, including the issuer, that store a service ticket and decide by quorum
+        /// whether it is still unused. Must be odd.
         view_size: usize = "3" in "1"..="5", Restart;
-        /// Highest version of the wire format that this node uses. If unset, the newest. Set it to
-        /// the old version while you upgrade a cluster over more than one minor version. 1 is read
-        /// as 2.
+        /// Highest wire format version that this node uses. Defaults to the newest. Set it to the
+        /// old version during a rolling upgrade across more than one minor version. A value of 1 is
+        /// treated as 2.
         wire_max: Option<u16> = "" in "1"..="65535", Restart;
     }
 }

@@ -9,21 +9,21 @@ use super::types::Cidr;
 use super::value::{ListItem, Mismatch, Value, from_string};
 
 section! {
-    /// The [console](../operating/console.md) for operators in the browser, at `/console` below
-    /// `http.prefix`. It does not exist while `admins`, `viewers` and `help_desk` are empty.
+    /// The administration [console](../operating/console.md), at `/console` under `http.prefix`. It
+    /// is disabled if `admins`, `viewers` and `help_desk` are all empty.
     pub struct Console("console") {
-        /// Who may see and change everything: user names as Castor knows them, or
-        /// `attribute=value` for everybody whose attribute has this value.
+        /// Users with full access. Each entry is a user name as Castor knows it, or
+        /// `attribute=value` for all users with that attribute value.
         admins: Vec<Operator> = "", Reload;
-        /// Who may see everything and change nothing, written in the same way.
+        /// Users with read-only access to everything. The format is that of `console.admins`.
         viewers: Vec<Operator> = "", Reload;
-        /// Who may help people with their second factors, let them try again after wrong passwords, and see why
-        /// something was refused. They see nothing else, and cannot reset `admins` and `viewers`. Written in the
-        /// same way.
+        /// Users who may help others with MFA, clear lockouts after wrong passwords, and see why a
+        /// request was refused. They see nothing else, and cannot reset the factors of `admins` and
+        /// `viewers`. The format is that of `console.admins`.
         help_desk: Vec<Operator> = "", Reload;
-        /// Addresses from which the console can be opened. The default is this machine and all private
-        /// networks. Behind a proxy, `http.trusted_proxies` must name it, because otherwise every
-        /// address is that of the proxy.
+        /// IP addresses that may access the console. The default is loopback and all private
+        /// networks. A reverse proxy must be listed in `http.trusted_proxies`, or all requests
+        /// appear to come from the proxy's address.
         allow: Vec<Cidr> = "127.0.0.0/8,::1,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,fc00::/7", Reload;
     }
 }

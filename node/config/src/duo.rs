@@ -7,25 +7,27 @@ use super::types::{DuoFailureMode, HostPort, PublicUrl};
 use super::value::{Mismatch, Secret, Value, from_string};
 
 section! {
-    /// [Duo](../operating/duo.md) as a second factor. Write the same into the file of every node.
+    /// MFA with [Duo](../operating/duo.md). Use the same settings in every node's configuration
+    /// file.
     pub struct FactorsDuo("factors.duo") {
-        /// "API hostname" of the application in Duo's Admin Panel. If unset, nobody is sent to Duo.
+        /// "API hostname" of the application in the Duo Admin Panel. If unset, Duo is disabled.
         host: Option<DuoHost> = "", Reload;
-        /// "Client ID" of that application, formerly the integration key.
+        /// "Client ID" of the Duo application, formerly called the integration key.
         client_id: Option<String> = "", Reload;
-        /// "Client secret" of that application, formerly the secret key.
+        /// "Client secret" of the Duo application, formerly called the secret key.
         client_secret: Option<Secret> = "", Reload;
-        /// What happens while Duo does not answer, unless a definition has its own `failureMode`. With
-        /// `open`, the password alone opens applications then.
+        /// What happens when Duo is unavailable. With `open`, the password alone is then enough to
+        /// access services. `failureMode` in a service definition takes precedence.
         failure_mode: DuoFailureMode = "closed", Reload;
-        /// The attribute with people's names at Duo. If unset, the user name. People must not be able to
-        /// change it.
+        /// Attribute that holds the Duo user name. Defaults to the user name. Users must not be
+        /// able to edit this attribute.
         user_attribute: Option<String> = "", Reload;
-        /// Another id that definitions use for Duo, beside `mfa-duo`. It must contain `duo`.
+        /// MFA provider id that service definitions can use for Duo, in addition to `mfa-duo`. It
+        /// must contain `duo`.
         id: String = "mfa-duo", Reload;
-        /// Whether Duo may enrol, or let through, somebody whom it does not know. If so, people with an app
-        /// or a key at Castor can use Duo only where a definition names it. Set it to `false` if Duo's "New
-        /// User policy" denies access.
+        /// Whether Duo may enroll, or let through, users it does not know. If so, users who have an
+        /// authenticator app or a security key in Castor can use Duo only for services whose
+        /// definition names it. Set it to `false` if Duo's "New User policy" denies access.
         self_enrolment: bool = "true", Reload;
     }
 }

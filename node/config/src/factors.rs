@@ -9,52 +9,55 @@ use super::schema::{Reader, section};
 use super::types::{Cidr, Period, PublicUrl, SignInProtocol};
 
 section! {
-    /// [Second factors](../operating/factors.md).
+    /// [Multi-factor authentication](../operating/factors.md) (MFA, 2FA).
     pub struct Factors("factors") {
-        /// Who needs a second factor for every application: `*` for everybody, user names, or
-        /// `attribute=value` for everybody whose attribute has this value. Definitions can demand one
-        /// from others, too.
+        /// Users who must use MFA for every service: `*` for all users, user names, or
+        /// `attribute=value` for all users with that attribute value. Service definitions can
+        /// require MFA for other users as well.
         demanded_of: Vec<Operator> = "", Shared;
-        /// From when on `factors.demanded_of` counts. Until then these people are told at sign-in, and can
-        /// set up a factor or go on without. If unset, it counts at once.
+        /// When `factors.demanded_of` takes effect. Until then, the affected users see a notice at
+        /// login and can enroll a factor or continue without one. If unset, it applies immediately.
         demanded_from: Option<Moment> = "", Shared;
-        /// The quorum for MFA: the nodes that decide by majority whether a code, a passkey challenge or a
-        /// `private_key_jwt` was used before. Three are best, five are the most. The list must be the same on all
-        /// nodes. Without it none of these is accepted, and no user's factors can change. A node without `cluster.advertise` has no others, and needs no list.
+        /// The MFA quorum: the nodes that decide by majority whether a code, a passkey challenge or
+        /// a `private_key_jwt` has already been used. Three nodes are recommended, and five is the
+        /// maximum. The list must be the same on every node. Without it, none of these credentials
+        /// is accepted and no user's factors can be changed. A node without `cluster.advertise` has
+        /// no peers and needs no list.
         voters: Vec<NodeName> = "", Reload;
         /// Whether TOTP codes and passkeys are accepted [without the MFA quorum](../concepts/availability.md#the-mfa-quorum-is-lost).
         /// During a partition a code may then be accepted once on each side, and a factor that was just removed may still work.
         accept_without_quorum: bool = "false", Shared;
-        /// Networks in which `factors.demanded_of` does not count. Behind a proxy, `http.trusted_proxies`
-        /// must name it.
+        /// Networks that are exempt from `factors.demanded_of`. A reverse proxy must be listed in
+        /// `http.trusted_proxies`.
         exempt_networks: Vec<Cidr> = "", Shared;
-        /// Protocols at which `factors.demanded_of` does not count: `cas` and `saml` for applications in the
-        /// browser, `rest` and `ecp` for programs. With `rest`, a stolen password alone opens every
-        /// application in any browser, and with `ecp` every application that has a PAOS address.
+        /// Protocols that are exempt from `factors.demanded_of`: `cas` and `saml` for browser
+        /// logins, `rest` and `ecp` for API clients. With `rest`, a stolen password alone gives
+        /// access to every service from any browser. With `ecp`, it gives access to every service
+        /// that has a PAOS endpoint.
         exempt_protocols: Vec<SignInProtocol> = "", Shared;
-        /// Networks in which people can set up their first second factor with the password alone.
-        /// Empty: anywhere.
+        /// Networks from which users can enroll their first second factor with only their password.
+        /// If empty, they can enroll from anywhere.
         setup_networks: Vec<Cidr> = "", Shared;
-        /// The name that authenticator apps show. By default `web.title` with the host in `http.public_url`, so
-        /// that people can tell a test cluster from the real one.
+        /// Issuer name that TOTP authenticator apps display. Defaults to `web.title` plus the host
+        /// of `http.public_url`, so that users can tell a test cluster from production.
         issuer: Option<String> = "", Shared;
-        /// Host name that security keys are made for: the one in `http.public_url`, or a domain above it.
-        /// A change makes all registered keys useless.
+        /// WebAuthn relying party ID for security keys: the host of `http.public_url` or one of its
+        /// parent domains. Changing it invalidates all registered keys.
         key_host: Option<String> = "", Shared;
-        /// Further addresses at which people sign in with security keys, such as
-        /// `["https://sso2.example.org"]`. Each begins with `https://`, and its host is `factors.key_host` or
-        /// below it.
+        /// Additional WebAuthn origins at which users log in with security keys, such as
+        /// `["https://sso2.example.org"]`. Each must start with `https://`, and its host must be
+        /// `factors.key_host` or a subdomain of it.
         key_origins: Vec<String> = "", Shared;
-        /// Whether two different operators must ask for it before the help desk can remove somebody's
-        /// factors. It is not shared, because one operator could then change it alone.
+        /// Whether resetting a user's factors requires requests from two different operators. This
+        /// setting cannot be shared, because a single operator could then change it.
         reset_needs_two: bool = "false", Reload;
-        /// How long a browser is remembered if its user wishes that. A shorter time also counts for those that
-        /// are remembered already. `0s` takes the wish away.
+        /// How long a browser stays trusted when the user chooses to remember it. Lowering the
+        /// value also affects browsers that are already trusted. `0s` removes the option.
         remember: Period = "30d" in "0s"..="365d", Shared;
-        /// How long a second factor counts after it was shown. Afterwards the session goes on, no application is
-        /// told of the factor any more, and one that demands a factor asks for it again. With
-        /// `factors.demanded_of = "*"` that is every application, unless the browser is remembered. Proxy tickets
-        /// need no new factor: nobody is there who could show it.
+        /// How long a completed MFA step remains valid. After that the SSO session continues, but
+        /// the factor is not reported to services, and a service that requires MFA prompts for it
+        /// again. With `factors.demanded_of = "*"` this applies to every service, unless the
+        /// browser is trusted. Proxy tickets need no new MFA step, because no user is present.
         counts_for: Period = "12h" in "1s"..="365d", Shared;
     }
     sections {

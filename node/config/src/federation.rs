@@ -19,56 +19,61 @@ const CHARACTERS_MAX: usize = 1_024;
 const PIXELS_MAX: u32 = 10_000;
 
 section! {
-    /// What the SAML metadata says about your institution, as [federations](../operating/federation.md) demand it.
+    /// Information about your institution in the SAML metadata, as required by
+    /// [federations](../operating/federation.md).
     pub struct Federation("federation") {
-        /// The name by which people choose your institution at a service. By default `web.title`.
+        /// Display name under which users select your institution at an SP. Defaults to
+        /// `web.title`.
         name: Option<Translated> = "", Shared;
-        /// A sentence about who signs in here.
+        /// One sentence that describes who logs in at this IdP.
         description: Option<Translated> = "", Shared;
-        /// A page about your sign-in.
+        /// URL of an information page about your IdP.
         information_url: Option<Pages> = "", Shared;
-        /// Your privacy statement.
+        /// URL of your privacy statement.
         privacy_url: Option<Pages> = "", Shared;
-        /// The page of your help desk. People see the link when a service has refused them.
+        /// URL of your help desk's page. Users see this link when an SP has denied them access.
         help_url: Option<Pages> = "", Shared;
-        /// The pictures that services show beside the name. One with a `language` is only for this language.
+        /// Logos that SPs display next to the name. A logo with a `language` is used only for that
+        /// language.
         logos: Option<Logos> = "", Shared;
-        /// The version of Sirtfi that your institution follows when there is a security incident; 0 for none. This is a
-        /// promise of people, which Castor only publishes.
+        /// Version of Sirtfi that your institution follows for security incident response, or 0 for
+        /// none. This is a commitment by your institution; Castor only publishes it.
         sirtfi: u8 = "0" in "0"..="2", Shared;
-        /// The entity categories whose services get their attributes here. This only announces it: definitions release them.
+        /// Entity categories that this IdP supports. This setting only announces them; service
+        /// definitions control attribute release.
         categories: Vec<Category> = "", Shared;
     }
     sections {
-        /// Who runs the identity provider.
+        /// The organization that operates the IdP.
         organization: FederationOrganization,
-        /// Whom others write to.
+        /// Contact addresses.
         contacts: FederationContacts,
     }
 }
 
 section! {
-    /// Who runs the identity provider. The metadata has it when `name` and `url` are set.
+    /// The organization that operates the IdP. It appears in the metadata if `name` and `url` are
+    /// set.
     pub struct FederationOrganization("federation.organization") {
-        /// Its legal name.
+        /// Legal name of the organization.
         name: Option<Translated> = "", Shared;
-        /// The name that people know. By default `federation.name`.
+        /// Display name of the organization. Defaults to `federation.name`.
         display_name: Option<Translated> = "", Shared;
-        /// Its home page.
+        /// URL of the organization's home page.
         url: Option<Pages> = "", Shared;
     }
 }
 
 section! {
-    /// Whom others write to. Everybody can read these addresses, so use those of teams.
+    /// Contacts in the metadata. These addresses are public, so use team addresses.
     pub struct FederationContacts("federation.contacts") {
-        /// For operators of services and of the federation.
+        /// Technical contact for the operators of SPs and of the federation.
         technical: Option<Contact> = "", Shared;
-        /// The help desk. People see it when a service has refused them.
+        /// Help desk contact. Users see it when an SP has denied them access.
         support: Option<Contact> = "", Shared;
-        /// For contracts and membership.
+        /// Contact for contracts and membership.
         administrative: Option<Contact> = "", Shared;
-        /// For security incidents.
+        /// Contact for security incidents.
         security: Option<Contact> = "", Shared;
     }
 }

@@ -6,63 +6,65 @@ use super::schema::{Reader, section};
 use super::types::{ByteSize, Cidr, HeaderField, Listen, PathPrefix, Period, PublicUrl};
 
 section! {
-    /// The listener for browsers and applications.
+    /// The HTTP listener for browsers and services.
     pub struct Http("http") {
-        /// Address for CAS requests. Without `http.tls.certificate` it must be a loopback address
-        /// or a Unix socket. The socket has mode 0660 and the group of the service; the proxy's
-        /// user must belong to that group.
+        /// Listen address for requests from browsers and services. Without `http.tls.certificate`,
+        /// it must be a loopback address or a Unix socket. The socket has mode 0660 and belongs to
+        /// the group that Castor runs as; the reverse proxy's user must be in that group.
         listen: Listen = "127.0.0.1:8443", Restart;
-        /// A second address for the same requests, for nginx. It is open only while the node is ready
-        /// and reaches the majority of the cluster. List it first in nginx, and `http.listen` as
-        /// `backup`: an isolated node is then [the last resort](../operating/nginx.md#why-it-is-so).
+        /// Second listen address for the same requests, intended for nginx. It is open only while
+        /// the node is ready and can reach a majority of the cluster. List it first in nginx, and
+        /// `http.listen` as `backup`, so that an isolated node is only [the last
+        /// resort](../operating/nginx.md#why-it-is-so).
         primary_listen: Option<Listen> = "", Restart;
-        /// Path of the CAS endpoints and of the cookies. With `/`, browsers send the session cookie
-        /// to every application on the same host, so Castor needs a host of its own.
+        /// Path prefix of the CAS endpoints, and path of the cookies. With `/`, browsers send the
+        /// session cookie to every application on the same host, so Castor needs its own host name.
         prefix: PathPrefix = "/cas", Restart;
-        /// URL that people see in the browser, ending in `http.prefix`. If unset, Castor takes the
-        /// host from the request's `Host` header; set it when the proxy changes that header.
+        /// Public URL that users see in the browser, ending in `http.prefix`. If unset, Castor uses
+        /// the request's `Host` header. Set it if the reverse proxy rewrites that header.
         public_url: Option<PublicUrl> = "", Shared;
-        /// Addresses of the proxies in front. From these Castor accepts `X-Forwarded-For`,
-        /// `X-Forwarded-Proto` and `http.request_id_header`. A proxy on a Unix socket is always
-        /// trusted.
+        /// IP addresses of reverse proxies and load balancers. Castor accepts `X-Forwarded-For`,
+        /// `X-Forwarded-Proto` and `http.request_id_header` from these addresses. A proxy that
+        /// connects over a Unix socket is always trusted.
         trusted_proxies: Vec<Cidr> = "", Shared;
-        /// Name of the header in which the proxy sends a request id. The proxy must overwrite it in
-        /// every request, and keep the id when it sends a request again: a repeated validation then
-        /// gets the same answer. If unset, every request gets a random id.
+        /// Header in which the reverse proxy sends a request id. The proxy must overwrite the
+        /// header in every request and keep the id when it retries, so that a retried validation
+        /// gets the same response. If unset, every request gets a random id.
         request_id_header: Option<HeaderField> = "", Shared;
-        /// Longest time for the TLS handshake, and for a client to send the head of a request.
+        /// Timeout for the TLS handshake and for receiving the request headers.
         header_timeout: Period = "5s" in "100ms"..="5m", Restart;
-        /// Longest time for the body of a request and its answer. After that the answer is 503.
+        /// Timeout for receiving the request body and producing the response. When it expires,
+        /// Castor responds with status 503.
         request_timeout: Period = "10s" in "1s"..="5m", Restart;
-        /// Longest time that a connection stays open without a request. Make it longer than the
-        /// proxy's own limit, so that the proxy closes connections and not Castor.
+        /// How long an idle connection stays open. Set it higher than the reverse proxy's
+        /// keep-alive timeout, so that the proxy closes connections before Castor does.
         idle_timeout: Period = "75s" in "1s"..="1h", Restart;
-        /// How long a node that drains still lets people sign in. Its health check fails from the first
-        /// moment, so make this longer than a proxy needs to notice that: by default enough for one
-        /// that asks every 5 s. Without other nodes there is no delay.
+        /// How long a draining node continues to accept logins. Its health check fails immediately,
+        /// so set this higher than the time that the load balancer needs to notice. The default is
+        /// enough for a check every 5 s. A node without peers has no delay.
         drain_delay: Period = "6s" in "0s"..="1m", Shared;
-        /// Largest number of open connections. Further ones wait in the system's queue.
+        /// Maximum number of open connections. Further connections wait in the listen backlog.
         max_connections: usize = "10000" in "1"..="1000000", Restart;
-        /// Largest request body. The answer to a larger one is 413.
+        /// Maximum size of a request body. Larger requests get status 413.
         max_body: ByteSize = "64KiB" in "4KiB"..="16MiB", Restart;
-        /// Whether programs may sign in with the REST protocol at `/v1`. Everybody who reaches it
-        /// can try passwords, and its URLs contain session ids: allow it in the proxy only for the
-        /// hosts that need it.
+        /// Whether API clients may log in with the CAS REST protocol at `/v1`. Anyone who can reach
+        /// it can try passwords, and its URLs contain session ids, so restrict it in the reverse
+        /// proxy to the hosts that need it.
         rest: bool = "false", Shared;
     }
     sections {
-        /// TLS of the listener.
+        /// TLS for the listener.
         tls: HttpTls,
     }
 }
 
 section! {
-    /// TLS of the listener for browsers and applications.
+    /// TLS for the HTTP listener.
     pub struct HttpTls("http.tls") {
-        /// PEM file with the certificate, followed by the intermediate certificates. A changed file
-        /// takes effect without a restart.
+        /// PEM file with the server certificate, followed by the intermediate certificates. Changes
+        /// to the file take effect without a restart.
         certificate: Option<PathBuf> = "", Restart;
-        /// PEM file with the private key. A changed file takes effect without a restart.
+        /// PEM file with the private key. Changes to the file take effect without a restart.
         key: Option<PathBuf> = "", Restart;
     }
 }

@@ -96,49 +96,49 @@ pub const DEFAULT_FILE: &str = "/etc/castor/castor.toml";
 pub const DEFAULT_ADMIN_SOCKET: &str = "/run/castor/admin.sock";
 
 section! {
-    /// Everything that can be configured.
+    /// All settings.
     pub struct Config("") {
     }
     sections {
-        /// Who this node is.
+        /// The identity of this node.
         node: Node,
-        /// The listener for people and applications.
+        /// The HTTP listener for browsers and services.
         http: Http,
         /// The listeners for operators.
         ops: Ops,
-        /// The other nodes.
+        /// Cluster membership and replication.
         cluster: Cluster,
         /// Lifetimes and limits.
         tickets: Tickets,
-        /// How people prove who they are.
+        /// User authentication.
         authn: Authn,
-        /// What people show besides their password.
+        /// Multi-factor authentication.
         factors: Factors,
-        /// Who needs no password.
+        /// Passwordless login.
         passkeys: Passkeys,
-        /// Which applications may ask.
+        /// The service registry.
         services: Services,
-        /// What happens after signing out.
+        /// Logout and single logout.
         logout: Logout,
-        /// Requests to applications.
+        /// Outbound HTTP requests.
         outbound: Outbound,
-        /// What answers to validations look like.
+        /// Ticket validation responses.
         validation: Validation,
         /// OpenID Connect and OAuth 2.
         oidc: Oidc,
-        /// What SAML answers say.
+        /// The SAML IdP.
         saml: Saml,
-        /// What the SAML metadata says about the institution.
+        /// Information about the institution in the SAML metadata.
         federation: Federation,
-        /// Mail to people.
+        /// Email notifications.
         mail: Mail,
-        /// What people see.
+        /// The pages that users see.
         web: Web,
-        /// What operators see in the browser.
+        /// The administration console.
         console: Console,
-        /// The record of who did what.
+        /// The audit log.
         audit: Audit,
-        /// What the node says about itself.
+        /// The node's log.
         log: Log,
     }
 }

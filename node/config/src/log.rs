@@ -4,11 +4,11 @@ use super::schema::section;
 use super::types::{LogFormat, LogLevel};
 
 section! {
-    /// The [log](log.md) of the node, on standard error.
+    /// The node's [log](log.md), written to standard error.
     pub struct Log("log") {
-        /// Lines to write: a level, or pairs `target=level` separated by commas.
+        /// Log level, or a comma-separated list of `target=level` pairs.
         level: LogLevel = "info", Reload;
-        /// Format of the lines.
+        /// Format of the log lines.
         format: LogFormat = "json", Restart;
     }
 }

@@ -3,22 +3,22 @@
 use super::schema::{Reader, section};
 
 section! {
-    /// Sign-out and single logout.
+    /// Logout and single logout (SLO).
     pub struct Logout("logout") {
-        /// Whether `/logout?service=…` sends the browser to that URL when it belongs to a
-        /// registered application.
+        /// Whether `/logout?service=…` redirects the browser to that URL, provided that it belongs
+        /// to a registered service.
         follow_service_redirects: bool = "false", Shared;
-        /// URL that the browser goes to after a sign-out, unless it goes to a service.
+        /// URL to redirect to after logout, unless the browser is redirected to a service.
         redirect_url: Option<String> = "", Shared;
-        /// Whether people must confirm that they want to sign out.
+        /// Whether users must confirm a logout.
         confirm: bool = "false", Shared;
-        /// Whether Castor tells the visited applications that a session has ended ([single
-        /// logout](../operating/single-logout.md)).
+        /// Whether Castor notifies the visited services when a session ends ([single
+        /// logout](../operating/single-logout.md), SLO).
         tell_applications: bool = "true", Shared;
-        /// How often Castor repeats a logout request that failed: after 1, 5, 25 and 125 seconds.
+        /// Number of retries for a failed logout request. The delays are 1, 5, 25 and 125 seconds.
         retries: u8 = "3" in "0"..="4", Shared;
-        /// Whether applications are also told when a session expires: within seconds after its
-        /// longest life, or ten minutes after its idle time. Must be the same on every node.
+        /// Whether services are also notified when a session expires: within seconds after its
+        /// maximum lifetime, or ten minutes after its idle timeout. Must be the same on every node.
         on_expiry: bool = "false", Shared;
     }
 }

@@ -12,34 +12,36 @@ use super::value::{Mismatch, Value, from_string};
 use castor_url::Url;
 
 section! {
-    /// Mail that [tells people](../operating/factors.md#what-people-are-told) what happens to their second factors.
+    /// Email that [notifies users](../operating/factors.md#what-people-are-told) of events that
+    /// concern their second factors.
     pub struct Mail("mail") {
         // What decides where the password goes is not shared. An administrator of the console, who cannot read the files of
         // a node, could otherwise let the nodes send it to any host.
-        /// The mail server: `smtps://HOST`, or `smtp://HOST` for a connection that changes to TLS
-        /// (STARTTLS). The ports are 465 and 587 unless you add another. Only to this machine
-        /// `smtp://` goes without TLS, to port 25. If unset, Castor sends no mail.
+        /// SMTP server: `smtps://HOST` for implicit TLS (default port 465), or `smtp://HOST` for
+        /// STARTTLS (default port 587). For the local host only, `smtp://` uses no TLS and defaults
+        /// to port 25. If unset, Castor sends no email.
         server: Option<MailServer> = "", Reload;
-        /// Sender, such as `Example University <noreply@example.edu>`.
+        /// Sender address, such as `Example University <noreply@example.edu>`.
         from: Option<Sender> = "", Reload;
-        /// User name at the mail server. If unset, Castor does not sign in there.
+        /// User name for SMTP authentication. If unset, Castor does not authenticate.
         user: Option<String> = "", Reload;
-        /// File with the password of `mail.user`. It is read for each mail, so a changed password takes
-        /// effect at once.
+        /// File with the password of `mail.user`. It is read for each message, so a new password
+        /// takes effect immediately.
         password_file: Option<PathBuf> = "", Reload;
-        /// PEM file with certificate authorities to trust for the mail server, in addition to those of
-        /// the system.
+        /// PEM file with CA certificates to trust for the SMTP server, in addition to the system's.
         ca_file: Option<PathBuf> = "", Reload;
-        /// Full name with which this node introduces itself to the mail server, such as
-        /// `sso1.example.edu`. If unset, the full name of the host, else the host in `http.public_url`.
+        /// Fully qualified host name that this node sends in its SMTP greeting, such as
+        /// `sso1.example.edu`. Defaults to the host's fully qualified name, or else the host of
+        /// `http.public_url`.
         own_name: Option<HostName> = "", Reload;
-        /// The attribute with people's addresses, as applications get it. The first value counts.
+        /// Attribute with the user's email address, under the name that services receive. The first
+        /// value is used.
         attribute: String = "mail", Shared;
-        /// Language of the mail, such as `de`, for people without the attribute `preferredLanguage`. If
-        /// unset, that of the browser that changed something, else English.
+        /// Language of the email, such as `de`, for users without a `preferredLanguage` attribute.
+        /// Defaults to the language of the browser that made the change, or else English.
         language: Option<Language> = "", Shared;
-        /// Longest time for the mail server to accept a connection, the sender and the recipient. After
-        /// the mail itself it has ten minutes for its answer.
+        /// Timeout for the SMTP server to accept the connection, the sender and the recipient.
+        /// After the message has been sent, the server has ten minutes to reply.
         timeout: Period = "10s" in "1s"..="1m", Shared;
     }
 }

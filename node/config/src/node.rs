@@ -9,22 +9,21 @@ use super::schema::section;
 section! {
     /// This node.
     pub struct Node("node") {
-        /// Name of this node in the cluster. It must stay the same after a restart, differ on every
-        /// node, and stand in the node's certificate. If unset, it is the host name up to the first
-        /// dot.
+        /// Name of this node. It must be unique in the cluster, stay the same across restarts, and
+        /// appear in the node's certificate. Defaults to the host name up to the first dot.
         name: Option<NodeName> = "", Restart;
-        /// Name of the zone of this node: the nodes that fail together, such as those at one site.
-        /// The nodes that decide about a service ticket are then chosen so that the loss of another
-        /// zone leaves most of them. Set it on all nodes or on none.
+        /// Zone (failure domain) of this node: a group of nodes that may fail together, such as
+        /// those at one site. The nodes that decide on a service ticket are then chosen so that a
+        /// majority of them survives the loss of another zone. Set it on all nodes or on none.
         zone: Option<ZoneName> = "", Restart;
-        /// Threads that serve requests. If unset, one for each processor.
+        /// Number of threads that serve requests. Defaults to one per CPU.
         threads: Option<usize> = "" in "1"..="256", Restart;
-        /// Folder in which the node keeps what it must not forget over a restart: the keys that the
-        /// cluster has changed to, the banned nodes, and the service definitions, settings, signing keys
-        /// and second factors that the cluster keeps itself. Each node of a host needs its own.
+        /// Directory for the node's persistent state: rotated cluster keys, banned nodes, and the
+        /// service definitions, settings, signing keys and second factors that are stored in the
+        /// cluster. Nodes on the same host need separate directories.
         state_folder: PathBuf = "/var/lib/castor", Restart;
-        /// Folder of `castor demo`, which sets this key on its nodes. Only such nodes accept
-        /// synthetic sessions (`--fill`).
+        /// Directory of `castor demo`, which sets this on its nodes. Only nodes with this setting
+        /// accept synthetic sessions (`--fill`).
         demo_folder: Option<PathBuf> = "", Restart;
     }
 }

@@ -9,25 +9,26 @@ use super::value::{Mismatch, Value, from_string};
 const CHARACTERS_MAX: usize = 1_000;
 
 section! {
-    /// A notice above the login form, such as one about maintenance.
+    /// A notice above the login form, for example to announce maintenance.
     pub struct WebNotice("web.notice") {
-        /// When the notice appears. If unset, at once.
+        /// When the notice appears. If unset, it appears immediately.
         from: Option<Moment> = "", Shared;
-        /// When it disappears. If unset, it stays.
+        /// When the notice disappears. If unset, it is shown indefinitely.
         until: Option<Moment> = "", Shared;
     }
     sections {
-        /// Its text.
+        /// The text of the notice.
         text: WebNoticeText,
     }
 }
 
 section! {
-    /// The text of the notice. A page in a language without a text shows the other one. HTML is shown as it is written.
+    /// The text of the notice. If there is no text in the language of the page, the other language
+    /// is shown. HTML is displayed as plain text.
     pub struct WebNoticeText("web.notice.text") {
-        /// In English.
+        /// English text of the notice.
         en: Option<Note> = "", Shared;
-        /// In German.
+        /// German text of the notice.
         de: Option<Note> = "", Shared;
     }
 }

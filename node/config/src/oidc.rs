@@ -7,25 +7,28 @@ use super::types::{Period, PublicUrl};
 use super::value::{ListItem, Mismatch, Value, from_string};
 
 section! {
-    /// [Applications with OpenID Connect](../operating/openid-connect.md) or OAuth 2.
+    /// The [OpenID Connect (OIDC)](../operating/openid-connect.md) and OAuth 2 provider.
     pub struct Oidc("oidc") {
-        /// Name of the provider, which applications compare letter by letter. By default `http.public_url`, followed by `/oidc`.
-        /// One of these two keys must be set.
+        /// Issuer identifier, which clients compare as an exact string. Defaults to
+        /// `http.public_url` followed by `/oidc`. One of these two settings is required.
         issuer: Option<PublicUrl> = "", Shared;
-        /// An access token is good for this long, unless the definition of the application says something else. It ends with the
-        /// session at the latest.
+        /// Lifetime of an access token, unless the service definition overrides it. A token never
+        /// outlives its session.
         access_token_life: Period = "8h" in "1m"..="24h", Shared;
-        /// The same for refresh tokens.
+        /// Lifetime of a refresh token, unless the service definition overrides it. A token never
+        /// outlives its session; with `offline_access` it has a session of its own.
         refresh_token_life: Period = "14d" in "1m"..="90d", Shared;
-        /// The attributes of claims for which Castor would take another one. The claim keeps its name.
+        /// Maps claims to attributes, overriding the attribute that Castor would use by default.
+        /// The claim keeps its name.
         claims: Vec<Assigned> = "", Shared;
-        /// Scopes of your own, each with its claims.
+        /// Custom scopes, each with its claims.
         scopes: Vec<Assigned> = "", Shared;
-        /// Whether `email_verified` is true for the mail address of an account. Set it to false if users can choose their address
-        /// in the directory.
+        /// Whether the `email_verified` claim is true for a user's email address. Set it to false
+        /// if users can edit their address in the directory.
         email_verified: bool = "true", Shared;
-        /// Whether people are asked once [what an application may learn](../operating/openid-connect.md#what-people-are-asked). A
-        /// definition with `bypassApprovalPrompt` asks nobody.
+        /// Whether users are asked once for [consent to release
+        /// claims](../operating/openid-connect.md#what-people-are-asked) to a client. A service
+        /// definition with `bypassApprovalPrompt` skips the consent page.
         ask_consent: bool = "true", Shared;
     }
 }

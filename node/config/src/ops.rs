@@ -7,28 +7,30 @@ use super::types::{Cidr, Listen};
 use super::value::Secret;
 
 section! {
-    /// The listeners for operators: health, metrics and the administration socket.
+    /// The listeners for operators: health checks, metrics and the administration socket.
     pub struct Ops("ops") {
-        /// Address of `/live`, `/ready`, `/started`, `/metrics`, `/status` and the actuator
-        /// endpoints, over plain HTTP. Without a token they are read-only and contain no personal
+        /// Listen address for `/live`, `/ready`, `/started`, `/metrics`, `/status` and the actuator
+        /// endpoints, over plain HTTP. Without a token, they are read-only and expose no personal
         /// data.
         listen: Listen = "127.0.0.1:8444", Restart;
-        /// Addresses, besides loopback, that may use the operations listener. Others get 403.
+        /// IP addresses that may use the operations listener, in addition to loopback. Other
+        /// clients get status 403.
         allow: Vec<Cidr> = "", Reload;
-        /// Bearer token for the administration API and the guarded actuator endpoints on the
-        /// operations listener. Without it only the administration socket serves them. With it
-        /// `ops.listen` must be a loopback address or a Unix socket, because the listener has no
-        /// TLS.
+        /// Bearer token for the administration API and the protected actuator endpoints on the
+        /// operations listener. If unset, they are available only on the administration socket. If
+        /// set, `ops.listen` must be a loopback address or a Unix socket, because the listener has
+        /// no TLS.
         token: Option<Secret> = "", Restart;
-        /// Unix socket of the administration API, with mode 0660.
+        /// Unix socket for the administration API, created with mode 0660.
         admin_socket: PathBuf = "/run/castor/admin.sock", Restart;
-        /// Group that may use the administration socket. If unset, the group of the service. The
-        /// service itself need not belong to it.
+        /// Unix group that may use the administration socket. Defaults to the group that Castor
+        /// runs as. Castor's own user does not have to be a member.
         admin_group: Option<String> = "", Restart;
-        /// Unix socket of the help desk, with mode 0660. It serves `castor factors list`, `show`, `reset` and
-        /// `pass`, `castor throttle` and `castor audit why`, and nothing else. There is none without `ops.help_desk_group`.
+        /// Unix socket for the help desk, created with mode 0660. It serves only
+        /// `castor factors list`, `show`, `reset` and `pass`, `castor throttle` and
+        /// `castor audit why`. It exists only if `ops.help_desk_group` is set.
         help_desk_socket: PathBuf = "/run/castor/help-desk.sock", Restart;
-        /// Group that may use the socket of the help desk.
+        /// Unix group that may use the help desk socket.
         help_desk_group: Option<String> = "", Restart;
     }
 }

@@ -8,33 +8,35 @@ use super::types::{Cidr, HostPort, Period};
 use super::value::{ListItem, Mismatch, Value, from_string};
 
 section! {
-    /// HTTP requests that Castor sends: to services, SAML metadata servers, external IdPs and Duo.
+    /// Outbound HTTP requests to services, SAML metadata servers, external IdPs and Duo.
     pub struct Outbound("outbound") {
-        /// PEM file with certificate authorities to trust for applications, in addition to those of
-        /// the system.
+        /// PEM file with CA certificates to trust for outbound requests, in addition to the
+        /// system's.
         ca_file: Option<PathBuf> = "", Reload;
-        /// HTTP proxy for these requests. The proxy then resolves host names, and its rules decide
-        /// which addresses may be called.
+        /// HTTP proxy for outbound requests. If set, the proxy resolves host names, and its rules
+        /// decide which addresses can be reached.
         proxy: Option<ProxyUrl> = "", Shared;
-        /// File with `USER:PASSWORD`, for a proxy that asks for basic authentication.
+        /// File with `USER:PASSWORD`, for a proxy that requires basic authentication.
         proxy_credentials_file: Option<PathBuf> = "", Reload;
-        /// Hosts that Castor calls without the proxy: a name, an address, or a domain with a
-        /// leading dot for all names in it.
+        /// Hosts that bypass the proxy. Each entry is a host name, an IP address, or a domain with
+        /// a leading dot, which matches all hosts in that domain.
         no_proxy: Vec<HostSuffix> = "", Shared;
-        /// Private networks in which Castor may call any registered application. In other private,
-        /// loopback and link-local networks it calls an application only if its definition [names
-        /// the host](http.md#private-addresses), so that a definition for all hosts does not open
-        /// the internal network.
+        /// Private networks in which Castor may call any registered service. In other private,
+        /// loopback and link-local networks, it calls a service only if the service definition
+        /// [names the host](http.md#private-addresses). This keeps a wildcard definition from
+        /// exposing the internal network (SSRF).
         private_networks: Vec<Cidr> = "", Shared;
-        /// Longest time to resolve the host name, and again to connect, TLS included.
+        /// Timeout for resolving the host name and, separately, for connecting, including the TLS
+        /// handshake.
         connect_timeout: Period = "3s" in "100ms"..="1m", Shared;
-        /// Longest time for one request, including the time that it waits for its turn. The metadata of a
-        /// federation may take two hours, as long as each minute brings 64 KiB of it.
+        /// Timeout for one request, including its time in the queue. Downloading a federation's
+        /// metadata may take up to two hours, provided that at least 64 KiB arrive each minute.
         timeout: Period = "5s" in "500ms"..="2m", Shared;
-        /// Largest number of requests at the same time. Further ones wait for their turn. Requests to IdPs and Duo are counted
-        /// apart, with a limit of at least 512.
+        /// Maximum number of concurrent requests. Further requests are queued. Requests to IdPs and
+        /// Duo have a separate limit, which is at least 512.
         max_concurrent: usize = "64" in "1"..="1000", Shared;
-        /// Largest number of requests to one host at the same time. For IdPs and Duo it is at least 256.
+        /// Maximum number of concurrent requests to one host. For IdPs and Duo, the limit is at
+        /// least 256.
         max_per_host: usize = "8" in "1"..="1000", Shared;
     }
 }

@@ -6,14 +6,18 @@ use super::schema::{Reader, section};
 use super::types::Cidr;
 
 section! {
-    /// [Passkeys](../operating/passkeys.md): face, fingerprint or PIN instead of a password.
+    /// [Passkeys](../operating/passkeys.md): passwordless login (WebAuthn) with face, fingerprint
+    /// or PIN.
     pub struct Passkeys("passkeys") {
-        /// Who may sign in with a passkey: `*` for everybody, user names, or `attribute=value` for everybody whose
-        /// attribute has this value. Empty: nobody, also with a passkey that they have already.
+        /// Users who may log in with a passkey: `*` for all users, user names, or `attribute=value`
+        /// for all users with that attribute value. If empty, passkeys are disabled, including
+        /// those already registered.
         allowed: Vec<Operator> = "", Shared;
-        /// Whether those who have none are offered one after a sign-in, at most every 30 days in each browser.
+        /// Whether users without a passkey are offered one after login, at most once every 30 days
+        /// per browser.
         offer: bool = "true", Shared;
-        /// Networks of computers that many people use. There nobody is offered a passkey, or can make one.
+        /// Networks of shared computers. Users in these networks are not offered a passkey and
+        /// cannot create one.
         shared_networks: Vec<Cidr> = "", Shared;
     }
 }

@@ -7,31 +7,38 @@ use super::source::toml_value;
 use super::value::{ListItem, Mismatch, Value, from_string};
 
 section! {
-    /// [SAML applications](../operating/saml.md), and the answers at `/samlValidate`.
+    /// The [SAML 2 IdP](../operating/saml.md), and the responses of `/samlValidate`.
     pub struct Saml("saml") {
-        /// Entity id of the SAML 2 identity provider. By default `http.public_url`, followed by `/idp`. One of these
-        /// two keys must be set, because applications compare the addresses in SAML messages.
+        /// Entity ID of the SAML 2 IdP. Defaults to `http.public_url` followed by `/idp`. One of
+        /// these two settings is required, because SPs check the URLs in SAML messages.
         entity_id: Option<String> = "", Shared;
-        /// Domains that may stand behind the `@` of people's attributes, for the metadata. Castor puts the first one behind the
-        /// values that it [computes for federations](../operating/federation-attributes.md#attributes-that-castor-computes).
+        /// Scopes to publish in the metadata: the domains allowed after the `@` in scoped
+        /// attributes. Castor appends the first one to the attributes that it [computes for
+        /// federations](../operating/federation-attributes.md#attributes-that-castor-computes).
         scopes: Vec<String> = "", Shared;
-        /// Whether well-known attributes get their official name, such as `urn:oid:0.9.2342.19200300.100.1.3`
-        /// for `mail`. Applications that moved from a Shibboleth identity provider expect it.
+        /// Whether well-known attributes are released under their OID names, such as
+        /// `urn:oid:0.9.2342.19200300.100.1.3` for `mail`. SPs migrated from a Shibboleth IdP
+        /// expect these names.
         oid_names: bool = "false", Shared;
-        /// Whether people are [told once what an application learns](../operating/saml.md#tell-people-what-an-application-learns)
-        /// about them. `consentPolicy` in a definition counts more.
+        /// Whether users are [shown once which attributes an SP
+        /// receives](../operating/saml.md#tell-people-what-an-application-learns). `consentPolicy`
+        /// in a service definition takes precedence.
         attribute_notice: bool = "false", Shared;
-        /// Values that people have in federations besides those of the directory: `NAME=VALUE` for everybody, or
-        /// `NAME=VALUE if ATTRIBUTE=VALUE`. For assurance, entitlements and the name of the institution.
+        /// Attribute values for federations, added to those from the directory: `NAME=VALUE` for
+        /// all users, or `NAME=VALUE if ATTRIBUTE=VALUE`. Use it for assurance, entitlements and
+        /// the name of your institution.
         attribute_values: AttributeValues = "", Shared;
-        /// What stands before the scope in `subject-id`: the SHA-256 of an attribute and the salt (`hashed`), or the attribute
-        /// itself (`plain`). A change makes everybody a stranger to services that know them by it.
+        /// The part of `subject-id` before the scope: the SHA-256 hash of an attribute and the salt
+        /// (`hashed`), or the attribute value itself (`plain`). After a change, SPs that identify
+        /// users by `subject-id` treat them all as new users.
         subject_id: SubjectId = "hashed", Shared;
-        /// That attribute. It must never pass to another person. By default the one from which the definition makes pseudonyms.
+        /// Source attribute of `subject-id`. Its value must never be reassigned to another user.
+        /// Defaults to the attribute from which the service definition derives pseudonymous
+        /// identifiers.
         subject_id_attribute: Option<String> = "", Shared;
-        /// `Issuer` of the assertions at `/samlValidate`.
+        /// `Issuer` of the assertions that `/samlValidate` returns.
         issuer: String = "localhost", Shared;
-        /// `AttributeNamespace` of every attribute in these assertions.
+        /// `AttributeNamespace` of the attributes that `/samlValidate` returns.
         attribute_namespace: String = "http://www.ja-sig.org/products/cas/", Shared;
     }
 }

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use super::schema::section;
 
 section! {
-    /// The registered applications.
+    /// The service registry.
     pub struct Services("services") {
-        /// Folder with [service definitions](services.md) in the JSON format of Apereo CAS. Changed
-        /// files take effect without a restart.
+        /// Directory with [service definitions](services.md) in the JSON format of Apereo CAS.
+        /// Changes to the files take effect without a restart.
         folder: PathBuf = "/etc/castor/services", Restart;
     }
 }

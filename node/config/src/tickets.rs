@@ -4,29 +4,30 @@ use super::schema::{Reader, section};
 use super::types::{AtUserLimit, Period, Snapshot};
 
 section! {
-    /// Lifetime and number of tickets.
+    /// Ticket lifetimes and limits of the ticket registry.
     pub struct Tickets("tickets") {
-        /// Largest number of sessions in the whole cluster. At the limit Castor refuses new
-        /// sign-ins and keeps the existing sessions. The same limit applies to proxy-granting
-        /// tickets, which are counted separately. The memory limit of a node may
-        /// [allow fewer](../operating/capacity.md#the-memory-limit).
+        /// Maximum number of SSO sessions in the cluster. At the limit, Castor rejects new logins
+        /// and keeps the existing sessions. The same limit applies separately to proxy-granting
+        /// tickets. A node's memory limit may [allow
+        /// fewer](../operating/capacity.md#the-memory-limit).
         max_sessions: usize = "2000000" in "100"..="100000000", Shared;
-        /// Largest number of sessions of one person in the whole cluster; 0 means no limit.
+        /// Maximum number of SSO sessions per user in the cluster. 0 means no limit.
         max_sessions_per_user: usize = "0" in "0"..="10000", Shared;
-        /// What happens when a person at that limit signs in again: `end_oldest` ends the session
-        /// that began first and tells its applications, `refuse` refuses the sign-in.
+        /// What happens when a user who has reached `tickets.max_sessions_per_user` logs in again:
+        /// `end_oldest` ends the oldest session and notifies its services, and `refuse` rejects the
+        /// login.
         at_user_limit: AtUserLimit = "end_oldest", Shared;
-        /// With `on-stop` the nodes keep all sessions on their disks, encrypted, when `castor shutdown`
-        /// stops the whole cluster, and take them back when it is started again.
+        /// With `on-stop`, the nodes save all sessions to disk, encrypted, when `castor shutdown`
+        /// stops the whole cluster, and restore them at the next start.
         snapshot: Snapshot = "off", Restart;
-        /// How long a node that has kept sessions waits for the others after its start. After that it
-        /// serves without them.
+        /// How long a node that starts with a session snapshot waits for its peers. It then serves
+        /// without them.
         snapshot_wait: Period = "1m" in "1s"..="1h", Restart;
     }
     sections {
-        /// Sessions.
+        /// SSO sessions.
         tgt: TicketsTgt,
-        /// Sessions of people who ticked "Keep me signed in".
+        /// Remember-me sessions, for users who select "Keep me signed in".
         remember_me: TicketsRememberMe,
         /// Service tickets.
         st: TicketsSt,
@@ -36,23 +37,24 @@ section! {
 }
 
 section! {
-    /// Sessions (ticket-granting tickets).
+    /// SSO sessions (ticket-granting tickets, TGT).
     pub struct TicketsTgt("tickets.tgt") {
-        /// A session ends this long after the sign-in, even if it is in use.
+        /// Maximum lifetime of an SSO session, measured from login. The session ends even if it is
+        /// in use.
         max_life: Period = "8h" in "1m"..="90d", Shared;
-        /// A session ends when it has not been used for this long.
+        /// Idle timeout: an SSO session ends when it has not been used for this long.
         idle: Period = "2h" in "1m"..="90d", Shared;
     }
 }
 
 section! {
-    /// Sessions of people who ticked "Keep me signed in".
+    /// Remember-me sessions, for users who select "Keep me signed in".
     pub struct TicketsRememberMe("tickets.remember_me") {
-        /// Whether the login page has that box.
+        /// Whether the login page shows the remember-me checkbox.
         enabled: bool = "false", Shared;
-        /// Such a session ends this long after the sign-in.
+        /// Maximum lifetime of a remember-me session, measured from login.
         max_life: Period = "14d" in "1h"..="90d", Shared;
-        /// Such a session ends when it has not been used for this long.
+        /// Idle timeout: a remember-me session ends when it has not been used for this long.
         idle: Period = "14d" in "1h"..="90d", Shared;
     }
 }
@@ -60,7 +62,7 @@ section! {
 section! {
     /// Service tickets.
     pub struct TicketsSt("tickets.st") {
-        /// A service ticket can be validated once, within this time.
+        /// Lifetime of a service ticket. It can be validated once within this time.
         life: Period = "10s" in "1s"..="5m", Shared;
     }
 }
@@ -68,7 +70,7 @@ section! {
 section! {
     /// Proxy tickets.
     pub struct TicketsPt("tickets.pt") {
-        /// A proxy ticket can be validated once, within this time.
+        /// Lifetime of a proxy ticket. It can be validated once within this time.
         life: Period = "10s" in "1s"..="5m", Shared;
     }
 }

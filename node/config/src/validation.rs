@@ -3,11 +3,11 @@
 use super::schema::section;
 
 section! {
-    /// Answers to validations.
+    /// Ticket validation responses.
     pub struct Validation("validation") {
-        /// Whether an attribute with one value is a list in JSON (`format=JSON`), as in Apereo CAS
-        /// 6 and 7. With `false` it is a single value, as in the example of the CAS specification.
-        /// XML does not change.
+        /// Whether single-valued attributes are arrays in JSON responses (`format=JSON`), as in
+        /// Apereo CAS 6 and 7. With `false` they are plain values, as in the example in the CAS
+        /// specification. XML responses are not affected.
         json_lists: bool = "true", Shared;
     }
 }

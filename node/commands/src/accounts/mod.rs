@@ -33,7 +33,7 @@ use castor_config::{self as config, Config};
 use castor_services::service_url::ServiceUrl;
 use castor_services::trial::{Found, TrialPerson};
 
-/// Looks at the accounts that people sign in with.
+/// Tests user accounts.
 #[derive(Debug, Args)]
 pub(super) struct AccountsArgs {
     #[command(subcommand)]
@@ -42,40 +42,39 @@ pub(super) struct AccountsArgs {
 
 #[derive(Debug, Subcommand)]
 enum AccountsCommand {
-    /// Looks up a person in the users file, the directories and the sources of attributes, as a
-    /// sign-in does, and shows which of them has the person and with which attributes. With --upstream,
-    /// shows what another provider sends about you, and who that would be.
+    /// Looks up a user in the users file, the LDAP directories and the attribute sources, as a
+    /// login does, and shows where the user was found and with which attributes. With --upstream,
+    /// shows what an external IdP sends about you and which user that maps to.
     #[command(
         after_help = "Examples:\n  castor accounts test ada\n  castor accounts test ada --service \
         https://app.example.edu/\n  castor accounts test ada --saml --service https://wiki.example.edu/shibboleth\n  \
-        castor accounts test ada --password --json < password-file\n  castor accounts test --upstream keycloak\n\nExit codes: 0 the \
-        person is found (and the password is right, and the application admits them), 1 otherwise, 2 wrong usage or \
-        configuration."
+        castor accounts test ada --password --json < password-file\n  castor accounts test --upstream keycloak\n\n\
+        Exit codes: 0 the user was found (and the password is correct, and the service allows \
+        access), 1 otherwise, 2 usage or configuration error."
     )]
     Test(TestArgs),
 }
 
 #[derive(Debug, Args)]
 struct TestArgs {
-    /// The name as people type it.
+    /// User name, as typed at login.
     #[arg(required_unless_present = "upstream")]
     name: Option<String>,
-    /// Name of another provider: prints a link, and waits up to ten minutes until you have signed
-    /// in there. Needs a running node, and signs nobody in to Castor.
+    /// Name of an external IdP. Prints a link and waits up to ten minutes for you to log in there.
+    /// Requires a running node. No Castor session is created.
     #[arg(long, value_name = "PROVIDER", conflicts_with_all = ["name", "password"])]
     upstream: Option<String>,
-    /// Asks for the password and tries it once. A wrong one counts as a failed sign-in at the
-    /// directory.
+    /// Prompts for the password and tries it once. The directory records a wrong password as a
+    /// failed login.
     #[arg(long)]
     password: bool,
-    /// URL of an application: shows also what it would receive.
+    /// Service URL. Also shows what that service would receive.
     #[arg(long, value_name = "URL")]
     service: Option<String>,
-    /// The URL is the entity id of a SAML 2 service provider.
+    /// Treats the URL as the entity ID of a SAML 2 SP.
     #[arg(long, requires = "service")]
     saml: bool,
-    /// Address from which the person comes: some rules of the application, and those for second
-    /// factors, look at it.
+    /// The user's IP address, for access rules and MFA rules that depend on it.
     #[arg(long, value_name = "IP", requires = "service")]
     address: Option<IpAddr>,
     #[command(flatten)]

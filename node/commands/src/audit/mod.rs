@@ -27,7 +27,7 @@ use follow::Follower;
 use interval::Interval;
 use tally::Tally;
 
-/// Counts audit events, shows them as they happen, or says why requests were refused.
+/// Summarizes or follows the audit log, and explains why requests were refused.
 #[derive(Debug, Args)]
 pub(super) struct AuditArgs {
     #[command(subcommand)]
@@ -36,23 +36,26 @@ pub(super) struct AuditArgs {
 
 #[derive(Debug, Subcommand)]
 enum AuditCommand {
-    /// Counts the events in the audit files of all nodes, by action and with averages per day.
+    /// Counts the events in the audit files of all nodes by action, with daily averages.
     #[command(
         after_help = "Examples:\n  castor audit report\n  castor audit report --from 2026-10-01 --to 2026-10-15 \
         cas1/audit.log* cas2/audit.log*\n  zcat -f cas*/audit.log* | castor audit report --from 2026-10-01 --to \
-        2026-10-15 /dev/stdin\n\nStandard error, and \"warnings\" in the JSON, name the nodes without lines and \
-        those that were\nsilent while others were not. For compressed files use zcat, as in the third example."
+        2026-10-15 /dev/stdin\n\n\
+        Nodes that have no events, or that were silent while others were active, are reported on \
+        standard error and under \"warnings\" in the JSON output. For compressed files, use zcat \
+        as in the third example."
     )]
     Report(ReportArgs),
-    /// Shows events as they are recorded, also after a rotation of the file. Ctrl-C ends it.
+    /// Follows the audit log, also across file rotation. Press Ctrl-C to stop.
     #[command(
         after_help = "Examples:\n  castor audit tail\n  castor audit tail --action AUTHENTICATION_FAILED --who jane\n  \
         castor audit tail --file /var/log/castor/audit.log --json"
     )]
     Tail(TailArgs),
-    /// Says why a sign-in, a ticket or an application was refused, the latest first, and what to do.
+    /// Explains why a login, a ticket or a service was refused and what to do about it, newest
+    /// first.
     ///
-    /// Asks all nodes. Each knows its last 4000 refusals since its start.
+    /// Queries all nodes. Each node keeps its last 4000 refusals until it restarts.
     #[command(
         after_help = "Examples:\n  castor audit why --user jane\n  castor audit why --reference 4821-7730\n  \
         castor audit why --application reports.example.org --since 1h --json"
@@ -62,18 +65,18 @@ enum AuditCommand {
 
 #[derive(Debug, Args)]
 struct ReportArgs {
-    /// First day in UTC, or a time such as 2026-10-01T08:00:00Z. Without it, only the last day
-    /// counts.
+    /// First day in UTC, or a time such as 2026-10-01T08:00:00Z. If omitted, only the last day is
+    /// included.
     #[arg(long, value_name = "DATE")]
     from: Option<String>,
-    /// Last day in UTC, inclusive, or a time, exclusive. Without it, today.
+    /// Last day in UTC (inclusive), or a time (exclusive). Defaults to today.
     #[arg(long, value_name = "DATE")]
     to: Option<String>,
-    /// Name of a node that must have lines, to get a warning if it has none. Can be repeated. Nodes
-    /// that appear in the files are checked anyway.
+    /// Warns if this node has no events. Can be repeated. Nodes that appear in the files are always
+    /// checked.
     #[arg(long, value_name = "NAME")]
     node: Vec<String>,
-    /// Audit files of all nodes, in any order. Without them, the file named in the configuration.
+    /// Audit files of all nodes, in any order. Defaults to the configured audit file.
     files: Vec<PathBuf>,
     #[command(flatten)]
     source: SourceArgs,
@@ -90,10 +93,10 @@ struct TailArgs {
     /// Shows only this user.
     #[arg(long, value_name = "USER")]
     who: Option<String>,
-    /// Number of earlier lines to start with, at most 1000.
+    /// Number of earlier lines to show first, at most 1000.
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u16).range(0..=1000))]
     lines: u16,
-    /// Audit file, instead of the one named in the configuration.
+    /// Audit file to read instead of the configured one.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]

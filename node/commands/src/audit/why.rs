@@ -10,25 +10,26 @@ use castor_api::refusals::{Refusal, Refusals};
 
 #[derive(Debug, Args)]
 pub(super) struct WhyArgs {
-    /// Name of the user.
+    /// User name.
     #[arg(long)]
     user: Option<String>,
-    /// Part of the URL of the application.
+    /// Part of the service URL.
     #[arg(long, value_name = "TEXT")]
     application: Option<String>,
-    /// Reference from an error page, or the request id from a log.
+    /// Reference shown on an error page, or a request id from a log.
     #[arg(long)]
     reference: Option<String>,
-    /// Refused at most this long ago: seconds, or a duration such as 90m, 2h or 7d.
+    /// Only refusals at most this old: seconds, or a duration such as 90m, 2h or 7d.
     #[arg(long, value_name = "AGE", value_parser = age)]
     since: Option<u64>,
-    /// Refused at least this long ago.
+    /// Only refusals at least this old.
     #[arg(long, value_name = "AGE", value_parser = age)]
     until: Option<u64>,
-    /// In place of refusals, shows sign-ins to the services of a federation: why each attribute was released or held back.
+    /// Shows logins to federation SPs instead of refusals, and why each attribute was released or
+    /// withheld.
     #[arg(long)]
     attributes: bool,
-    /// Largest number of results, up to 4000.
+    /// Maximum number of results, up to 4000.
     #[arg(long, default_value_t = 20)]
     limit: usize,
     #[command(flatten)]

@@ -29,7 +29,7 @@ const BYTES_MAX: u64 = 512 << 20;
 /// Shortest passphrase: the file may lie anywhere, and whoever has it can try as often as he likes.
 const PASSPHRASE_MIN: usize = 12;
 
-/// Makes and restores backups of what a cluster keeps itself: service definitions, settings and keys.
+/// Backs up and restores the data stored in the cluster: service definitions, settings and keys.
 #[derive(Debug, Args)]
 pub(super) struct BackupArgs {
     #[command(subcommand)]
@@ -38,26 +38,29 @@ pub(super) struct BackupArgs {
 
 #[derive(Debug, Args)]
 struct Sealed {
-    /// File with the passphrase in its first line; without it the command asks.
+    /// File with the passphrase on its first line. If omitted, the command prompts for it.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Writes all documents with their history, the key ring and the authority to a file, sealed under a passphrase.
+    /// Writes all stored documents with their history, the key ring and the cluster CA to a file
+    /// encrypted with a passphrase.
     #[command(
         after_help = "Examples:\n  castor backup create castor.backup\n  castor backup create castor.backup --setup \
-        ./cluster --passphrase-file passphrase.txt\n\nWith --setup the backup has the authority, too, from the folder that \
-        castor setup write made. Sessions are not part of it: they live on the nodes."
+        ./cluster --passphrase-file passphrase.txt\n\n\
+        The cluster CA is included only with --setup, which reads it from the directory that \
+        castor setup write created. Sessions are not backed up; they exist only on the nodes."
     )]
     Create {
         /// File to write.
         file: PathBuf,
-        /// Folder of `castor setup write`, whose `authority` is added.
+        /// Output directory of `castor setup write`. Its `authority` directory (the cluster CA) is
+        /// included.
         #[arg(long, value_name = "FOLDER")]
         setup: Option<PathBuf>,
-        /// Replaces the file if it exists.
+        /// Overwrites the file if it exists.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -65,10 +68,10 @@ enum BackupCommand {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Opens a backup and says what it has. Needs no running node.
+    /// Decrypts a backup and lists its contents. Does not require a running node.
     #[command(after_help = "Example:\n  castor backup verify castor.backup")]
     Verify {
-        /// The backup.
+        /// Backup file.
         file: PathBuf,
         #[command(flatten)]
         sealed: Sealed,
@@ -76,43 +79,48 @@ enum BackupCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Puts the documents of a backup in force on a running cluster. Of another cluster's backup, only definitions and
-    /// settings come along.
+    /// Restores a backup to a running cluster. From a backup of another cluster, only service
+    /// definitions and settings are restored.
     #[command(
         after_help = "Examples:\n  castor backup restore castor.backup --dry-run\n  castor backup restore castor.backup\n  \
         castor backup restore test.backup --exact\n  castor backup restore castor.backup --secrets\n  \
-        castor backup restore castor.backup --setup ./cluster\n\nA backup is of this cluster if it has a key in common with \
-        the key ring. Of another one, SAML keys, second factors, persistent names, and settings with addresses or people are \
-        left out, unless --secrets is given. In any case, the SAML key that signs goes on signing, and second \
-        factors that people have set up, changed or removed here stay as they are.\nDocuments that the backup \
-        does not have stay, unless --exact is given. What is replaced stays in the history. Before a definition is replaced \
-        by one with another name or address, the command asks; without a terminal it needs --yes.\nAfter the loss of all \
-        nodes, --setup comes first: it puts the authority and the key ring back, so that castor setup write can make the nodes again. It asks no node."
+        castor backup restore castor.backup --setup ./cluster\n\n\
+        A backup belongs to this cluster if it shares a key with the key ring. For a backup of \
+        another cluster, SAML keys, second factors, persistent IDs, and settings that contain \
+        addresses or users are skipped unless you pass --secrets. The active SAML signing key \
+        always stays active, and second factors that users have enrolled, changed or removed in \
+        this cluster are never overwritten.\nDocuments that are not in the backup are kept \
+        unless you pass --exact. Replaced versions remain in the history. The command asks for \
+        confirmation before it replaces a service definition with one that has a different name \
+        or URL; without a terminal, pass --yes.\nIf all nodes are lost, run with --setup first. \
+        This restores the cluster CA and the key ring without contacting a node, so that castor \
+        setup write can recreate the nodes."
     )]
     Restore(RestoreArgs),
 }
 
 #[derive(Debug, Args)]
 struct RestoreArgs {
-    /// The backup.
+    /// Backup file.
     file: PathBuf,
-    /// Deletes documents that the backup does not have.
+    /// Deletes documents that are not in the backup.
     #[arg(long, conflicts_with = "setup")]
     exact: bool,
-    /// Brings everything, also from a backup without a key of this cluster: SAML keys, people's second factors and
-    /// persistent names, and settings with addresses. Needed after the loss of all nodes.
+    /// Restores everything, even if the backup shares no key with this cluster: SAML keys, second
+    /// factors, persistent IDs, and settings that contain addresses. Required after the loss of all
+    /// nodes.
     #[arg(long, conflicts_with = "setup")]
     secrets: bool,
-    /// Only says what would be added, changed, deleted, left out and kept.
+    /// Shows what would be added, changed, deleted, skipped and kept, without changing anything.
     #[arg(long, conflicts_with = "setup")]
     dry_run: bool,
-    /// Replaces definitions by others with the same id without asking.
+    /// Replaces service definitions that have the same id without asking for confirmation.
     #[arg(long)]
     yes: bool,
-    /// Only writes the authority and the key ring to this folder, for `castor setup write`.
+    /// Restores only the cluster CA and the key ring to this directory, for `castor setup write`.
     #[arg(long, value_name = "FOLDER")]
     setup: Option<PathBuf>,
-    /// Replaces the authority that the folder has.
+    /// Overwrites the cluster CA in that directory.
     #[arg(long, requires = "setup")]
     force: bool,
     #[command(flatten)]

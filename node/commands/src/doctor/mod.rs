@@ -32,13 +32,14 @@ use report::{CODES, Report};
 /// Longest time for the answer of the node. With that of the public address the command takes less than 10 s.
 const NODE_TIME: Duration = Duration::from_secs(5);
 
-/// Finds what is wrong with the cluster: nodes, links, clocks, certificates, the proxy.
+/// Diagnoses problems with the cluster: nodes, network links, clocks, certificates and the reverse
+/// proxy.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  castor doctor\n  castor doctor --json --accept upgrade-open\n\nRun it on a node, as root or as \
-    the user of the service. It changes nothing. Each finding has a code, what to do about it, and a section in \
-    docs/operating/doctor.md.\n\nExit codes: 0 nothing was found, 1 the node could not be asked, 2 wrong usage, 3 there are \
-    findings."
+    after_help = "Examples:\n  castor doctor\n  castor doctor --json --accept upgrade-open\n\n\
+    Run it on a node, as root or as the user that Castor runs as. It changes nothing. Each \
+    finding has a code, a remedy, and a section in docs/operating/doctor.md.\n\nExit codes: 0 no \
+    findings, 1 the node could not be queried, 2 usage error, 3 there are findings."
 )]
 pub(super) struct DoctorArgs {
     #[command(flatten)]
@@ -46,7 +47,7 @@ pub(super) struct DoctorArgs {
     /// Prints JSON.
     #[arg(long)]
     json: bool,
-    /// Shows findings with this code, but does not let them count for the exit code. Can be repeated.
+    /// Shows findings with this code, but ignores them for the exit code. Can be repeated.
     #[arg(long, value_name = "CODE", value_parser = PossibleValuesParser::new(CODES), hide_possible_values = true)]
     accept: Vec<String>,
 }

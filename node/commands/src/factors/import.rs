@@ -16,28 +16,32 @@ use castor_config::words::count_of;
 /// People in one request.
 const PEOPLE_AT_ONCE: usize = 500;
 
-/// Registers the apps and security keys that people have used with Apereo CAS, so that these work here, too.
+/// Imports TOTP authenticator apps and WebAuthn security keys from Apereo CAS, so that users can
+/// keep using them.
 ///
-/// Take them from its actuator endpoints gauthCredentialRepository/export and webAuthnDevices/export,
-/// which answer with a ZIP file, and unpack that first. Name both folders at once: people who have a
-/// second factor here already, or had one, keep what they have. Recovery codes cannot be taken along:
-/// people make new ones at /account.
+/// Export them from the actuator endpoints gauthCredentialRepository/export and
+/// webAuthnDevices/export, and unpack the ZIP files. Import both directories in one run, because
+/// users who have or once had a second factor in Castor are skipped. Recovery codes cannot be
+/// imported; users generate new ones at /account.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  curl -su admin https://cas.example.edu/cas/actuator/gauthCredentialRepository/export \
     -o apps.zip\n  curl -su admin https://cas.example.edu/cas/actuator/webAuthnDevices/export -o keys.zip\n  unzip apps.zip \
     -d apps\n  unzip keys.zip -d keys\n  castor factors import apps keys --key-host cas.example.edu --dry-run\n  castor \
-    factors import apps keys --key-host cas.example.edu\n\nDelete them afterwards: whoever has the apps can make everybody's \
-    codes.\n\nExit codes: 0 all people have their factors, or others here already; 1 some cannot be taken."
+    factors import apps keys --key-host cas.example.edu\n\n\
+    Delete the exports afterwards: anyone who has the TOTP secrets can generate every user's \
+    codes.\n\nExit codes: 0 all users were imported or already have other factors; 1 some could \
+    not be imported."
 )]
 pub(super) struct ImportArgs {
-    /// The unpacked folders, or JSON files from them.
+    /// The unpacked directories, or JSON files from them.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// The host that the security keys were made for: cas.authn.mfa.web-authn.core.relying-party-id.
+    /// Relying party ID that the security keys were registered for:
+    /// cas.authn.mfa.web-authn.core.relying-party-id.
     #[arg(long, value_name = "HOST")]
     key_host: Option<String>,
-    /// Says what would happen, and changes nothing.
+    /// Shows what would happen, without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

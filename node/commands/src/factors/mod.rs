@@ -14,9 +14,12 @@ use super::{Done, Failure, print, print_json, say};
 use castor_api::factors::{DayPass, Doubt, Lent, Pass, People, Person, Reset, Thing, Waits};
 use castor_config::words::count_of;
 
-/// Shows the second factors of people, and helps those who have lost theirs.
+/// Manages MFA: shows users' second factors, and helps users who have lost theirs.
 #[derive(Debug, Args)]
-#[command(after_help = "Any node answers for the whole cluster. No command shows a secret.")]
+#[command(
+    after_help = "You can run these commands on any node; they apply to the whole cluster. \
+    They never show a secret."
+)]
 pub(super) struct FactorsArgs {
     #[command(subcommand)]
     command: FactorsCommand,
@@ -24,12 +27,12 @@ pub(super) struct FactorsArgs {
 
 #[derive(Debug, Subcommand)]
 enum FactorsCommand {
-    /// Lists who has which second factor, by name.
+    /// Lists users and their second factors, sorted by name.
     #[command(
         after_help = "Examples:\n  castor factors list\n  castor factors list --limit 100000 --json"
     )]
     List {
-        /// Largest number of people.
+        /// Maximum number of users.
         #[arg(long, default_value_t = 100)]
         limit: usize,
         #[command(flatten)]
@@ -38,12 +41,12 @@ enum FactorsCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Shows the second factors of one person.
+    /// Shows the second factors of one user.
     #[command(
         after_help = "Examples:\n  castor factors show jane\n  castor factors show jane --json"
     )]
     Show {
-        /// Name of the user.
+        /// User name.
         name: String,
         #[command(flatten)]
         node: NodeArgs,
@@ -51,19 +54,20 @@ enum FactorsCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Removes all second factors and remembered browsers of a person, ends their sessions, and prints
-    /// a pass for the next factor.
+    /// Resets a user's MFA: removes all second factors and trusted browsers, ends the user's
+    /// sessions, and prints a bypass code for enrolling a new factor.
     ///
-    /// The person types the pass in place of a code at the next sign-in, within 15 minutes, and sets up
-    /// a new factor there. Whoever needs a second factor still needs one. Make sure first who is asking.
+    /// The user must log in within 15 minutes, enter the bypass code instead of a one-time code,
+    /// and enroll a new factor. A reset does not exempt the user from MFA. Verify the caller's
+    /// identity first.
     ///
-    /// With factors.reset_needs_two nothing happens until a second operator, with another account on
-    /// the host or in the console, asks for the same within a day.
+    /// With factors.reset_needs_two, nothing happens until a second operator, with a different
+    /// account on the host or in the console, requests the same reset within a day.
     #[command(after_help = "Examples:\n  castor factors reset jane")]
     Reset {
-        /// Name of the user.
+        /// User name.
         name: String,
-        /// Makes a pass even if the person has no second factor, or Castor knows nobody of this name.
+        /// Issues a bypass code even if the user has no second factor or is unknown to Castor.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -72,19 +76,21 @@ enum FactorsCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Gives somebody whose phone is at home a pass that works in place of it for 12 hours.
+    /// Issues a bypass code that replaces a user's second factor for 12 hours, for example when the
+    /// phone was left at home.
     ///
-    /// It removes nothing. The person types the password, and then the pass in place of a code, as often as
-    /// needed until its end. With it nobody can change second factors. Make sure first who is asking.
+    /// No factor is removed. The user enters the password, and then the bypass code instead of a
+    /// one-time code. It can be reused until it expires, but it does not allow changes to second
+    /// factors. Verify the caller's identity first.
     ///
-    /// With factors.reset_needs_two a second operator has to ask for the same within a day.
+    /// With factors.reset_needs_two, a second operator must make the same request within a day.
     #[command(
         after_help = "Examples:\n  castor factors pass jane\n  castor factors pass jane --end"
     )]
     Pass {
-        /// Name of the user.
+        /// User name.
         name: String,
-        /// Ends the pass that the person has, and the sessions that began with it.
+        /// Revokes the user's bypass code and ends the sessions that were started with it.
         #[arg(long)]
         end: bool,
         #[command(flatten)]

@@ -17,21 +17,23 @@ const AT_ONCE: usize = 50;
 /// So many people of a source can leave at once without a doubt about it, if as many stay. Of more, at most a fifth.
 const FEW: usize = 5;
 
-/// Gives somebody's second factors to the same person under another user name.
+/// Moves a user's second factors to a new user name.
 ///
-/// After a marriage this is rarely needed: where the directory tells an id of each person, the factors follow
-/// at the next sign-in.
+/// A rename rarely requires this: if the directory provides a stable id for each user, the factors
+/// follow automatically at the next login.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor factors move jdoe jsmith\n  castor factors move jdoe jsmith --force --json\n\n\
-    Make sure that both names are of the same person: whoever has the new one needs these factors from then on."
+    Make sure that both names belong to the same person: the new account will require these \
+    factors."
 )]
 pub(super) struct MoveArgs {
-    /// The name under which the factors are.
+    /// User name that the factors are registered under.
     old: String,
-    /// The present name of the person.
+    /// New user name.
     new: String,
-    /// Moves them even if somebody can still sign in with the old name, who then needs no second factor.
+    /// Moves the factors even if the old name can still log in. That account then needs no second
+    /// factor.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -58,10 +60,10 @@ pub(super) fn relocate(args: &MoveArgs) -> Done {
 /// What `clean` and `rebind` have in common.
 #[derive(Debug, Args)]
 pub(super) struct PeopleArgs {
-    /// Says what would happen, and changes nothing.
+    /// Shows what would happen, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Goes on even if it concerns more than a fifth of the people of a directory.
+    /// Continues even if more than a fifth of a directory's users are affected.
     #[arg(long)]
     many: bool,
     #[command(flatten)]
@@ -71,29 +73,32 @@ pub(super) struct PeopleArgs {
     json: bool,
 }
 
-/// Removes the second factors and the consents of people whom no directory and no users file knows.
+/// Removes the second factors and consents of users who are not in any directory or users file.
 ///
-/// It asks for every name, and changes nothing while a directory does not answer. Somebody with a new name keeps
-/// their factors, and so does everybody from a directory that is not in the configuration. People who have not
-/// shown a factor since Castor notes ids may have a new name, too: see who it is, and use --without-id. Where
-/// more than a fifth of the people of a directory seem to have left, it wants --many, because the directory may
-/// hide them from Castor. Consents go whenever their person does not have the name any more.
+/// The command looks up every user name, and changes nothing if a directory is unreachable. Renamed
+/// users keep their factors, as do users from a directory that is not configured. Users who have
+/// not used a factor since Castor began to record directory ids may also have been renamed: review
+/// them, then use --without-id. If more than a fifth of a directory's users appear to be gone,
+/// --many is required, because the directory may be hiding them from Castor. Consents are always
+/// removed once their user has lost the user name.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor factors clean --dry-run\n  castor factors clean\n  castor factors clean --without-id --json"
 )]
 pub(super) struct CleanArgs {
-    /// Also removes those of people whose id is not known, so that they may have another name.
+    /// Also removes the factors of users whose directory id is unknown, and who may only have been
+    /// renamed.
     #[arg(long)]
     without_id: bool,
     #[command(flatten)]
     people: PeopleArgs,
 }
 
-/// Says that the people in the directory are the same as before, although all have other ids.
+/// Links second factors to the users' new ids after all ids in a directory have changed.
 ///
-/// A directory that was built anew from an export can give everybody another id. Until you run this command,
-/// second factors go by the user name. It leaves out those whose old id belongs to somebody with another name.
+/// Rebuilding a directory from an export can give every user a new id. Until you run this command,
+/// second factors are matched by user name. Users whose old id belongs to a different user name are
+/// skipped.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor factors rebind --dry-run\n  castor factors rebind --many"

@@ -38,15 +38,16 @@ const FILE_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
-    /// The file of Apereo CAS, such as /etc/cas/config/cas.properties.
+    /// Apereo CAS configuration file, such as /etc/cas/config/cas.properties.
     file: PathBuf,
-    /// Writes castor.toml here, instead of to standard output.
+    /// Writes castor.toml to this file instead of standard output.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Adds what is missing to this configuration of a node. What it has stays, and FILE.before has the old text.
+    /// Adds missing settings to this configuration file. Existing settings are kept, and the
+    /// original is saved as FILE.before.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["out", "force"])]
     into: Option<PathBuf>,
-    /// Replaces the file that --out names.
+    /// Overwrites the file given with --out.
     #[arg(long)]
     force: bool,
     /// Prints everything as JSON.

@@ -20,24 +20,29 @@ use castor_services::stored::StoredDefinition;
 
 #[derive(Debug, Args)]
 pub(super) struct AddArgs {
-    /// Redirect URI of the application, as it shows it; several if it has several. With --for, the address of the application.
+    /// One or more redirect URIs of the client, exactly as the client shows them. With --for, the
+    /// URL of the application.
     #[arg(required = true, value_name = "ADDRESS")]
     addresses: Vec<String>,
-    /// What people read on the sign-in page. By default the application of --for, or the host.
+    /// Name that users see on the login page. Defaults to the application given with --for, or else
+    /// the host name.
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
     words: Words,
-    /// Without a secret, for applications that run in a browser or on a phone. They must use PKCE with S256.
+    /// Registers a public client without a secret, for browser or mobile apps. It must use PKCE
+    /// with S256.
     #[arg(long, conflicts_with = "application")]
     public: bool,
-    /// What it learns about people beside user name, name and mail address, with commas: claims such as groups.
+    /// Comma-separated claims to release in addition to the user name, name and email address, such
+    /// as groups.
     #[arg(long, value_delimiter = ',')]
     claims: Vec<String>,
-    /// Lets it go on when people sign out (`offline_access`), such as a program that works at night.
+    /// Allows the client to keep its access after the user logs out (`offline_access`), for example
+    /// for a nightly job.
     #[arg(long)]
     offline: bool,
-    /// Asks people before it learns anything about them, such as for an application of others.
+    /// Asks users for consent before releasing any claims, for example to a third-party client.
     #[arg(long)]
     ask: bool,
     #[command(flatten)]
@@ -46,7 +51,7 @@ pub(super) struct AddArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ShowArgs {
-    /// Client id of the application, or the id of its definition.
+    /// Client id, or the id of the service definition.
     client: String,
     #[command(flatten)]
     words: Words,
@@ -56,7 +61,7 @@ pub(super) struct ShowArgs {
 
 #[derive(Debug, Args)]
 struct Words {
-    /// Prints the settings in the words of this application.
+    /// Prints the client settings under the names that this application uses.
     #[arg(long = "for", value_name = "APP", value_parser = applications())]
     application: Option<&'static Application>,
 }

@@ -18,7 +18,7 @@ use super::{Done, Failure, print, print_json};
 
 const PATH: &str = "/admin/v1/oidc";
 
-/// Connects applications that speak OpenID Connect, and changes the keys of the provider on all nodes.
+/// Registers OpenID Connect (OIDC) clients, and manages the OIDC signing keys on all nodes.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  castor oidc keys init && castor oidc add --for gitlab https://gitlab.example.org"
@@ -39,76 +39,82 @@ struct NodeAndFormat {
 
 #[derive(Debug, Subcommand)]
 enum OidcCommand {
-    /// Connects an application: makes a client id and a secret, and prints what to type into the application.
+    /// Registers an OIDC client: generates a client id and a secret, and prints the settings to
+    /// enter in the application.
     #[command(
         after_help = "Examples:\n  castor oidc add https://wiki.example.org/oauth2/callback --name Wiki\n  castor oidc add --for \
-        gitlab https://gitlab.example.org\n  castor oidc add --public org.example.app:/callback --name 'Campus app'\n\nThe cluster \
-        keeps the definition. castor services shows, changes and deletes it, and has its history. Exits with 2 if nobody can be \
-        sent back to an address."
+        gitlab https://gitlab.example.org\n  castor oidc add --public org.example.app:/callback --name 'Campus app'\n\n\
+        The service definition is stored in the cluster. Use castor services to show, change or \
+        delete it, or to see its history. Exits with 2 if a redirect URI is not usable."
     )]
     Add(add::AddArgs),
-    /// Prints again what to type into an application that is connected.
+    /// Prints the settings of a registered OIDC client again.
     #[command(
-        after_help = "Examples:\n  castor oidc show wiki-k7m2xq\n  castor oidc show wiki-k7m2xq --for grafana\n\nFor another \
-        secret, change clientSecret with castor services get and put, and in the application."
+        after_help = "Examples:\n  castor oidc show wiki-k7m2xq\n  castor oidc show wiki-k7m2xq --for grafana\n\n\
+        To change the secret, edit clientSecret with castor services get and put, and update the \
+        application."
     )]
     Show(add::ShowArgs),
-    /// Shows and changes the keys that sign.
+    /// Lists and rotates the signing keys.
     #[command(subcommand)]
     Keys(KeysCommand),
 }
 
-/// How tokens are signed.
+/// Signature algorithm for tokens.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Algorithm {
-    /// RSA with 2048 bits, which every application knows.
+    /// RSA with 2048 bits, which every client supports.
     Rs256,
-    /// P-256, for definitions that ask for it. Signing takes a tenth of the time.
+    /// ECDSA with P-256, for service definitions that request it. Signing is ten times as fast.
     Es256,
 }
 
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
-    /// Lists the keys.
+    /// Lists the signing keys.
     #[command(after_help = "Example:\n  castor oidc keys list --json")]
     List(NodeAndFormat),
-    /// Makes a key. The first one signs at once; a further one is published until you activate it.
+    /// Generates a signing key. The first key is active immediately; later keys are only published
+    /// until you activate them.
     #[command(
         after_help = "Examples:\n  castor oidc keys init\n  castor oidc keys init --algorithm es256"
     )]
     Init {
-        /// How it signs.
+        /// Signature algorithm.
         #[arg(long, value_enum, default_value = "rs256")]
         algorithm: Algorithm,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Takes over the keys of an Apereo CAS installation with their names, so that no application notices.
+    /// Imports the signing keys of an Apereo CAS installation with their key ids, so that clients
+    /// need no changes.
     #[command(after_help = "Example:\n  castor oidc keys import /etc/cas/config/keystore.jwks")]
     Import {
-        /// The file that `cas.authn.oidc.jwks.file-system.jwks-file` names.
+        /// The JWKS file named in `cas.authn.oidc.jwks.file-system.jwks-file`.
         file: PathBuf,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Signs with another key from now on, on all nodes.
+    /// Makes another key the active signing key on all nodes.
     #[command(
-        after_help = "Example:\n  castor oidc keys activate 3f2a9c01d2e4b687\n\nWait two days after the key was made: some \
-        applications read new keys once a day."
+        after_help = "Example:\n  castor oidc keys activate 3f2a9c01d2e4b687\n\n\
+        Wait two days after generating the key, because some clients fetch new keys only once a \
+        day."
     )]
     Activate {
-        /// Name of the key, as `castor oidc keys list` shows it.
+        /// Key id, as shown by `castor oidc keys list`.
         #[arg(allow_hyphen_values = true)]
         kid: String,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Removes a key that does not sign any more.
+    /// Removes an inactive signing key.
     #[command(
-        after_help = "Example:\n  castor oidc keys retire 3f2a9c01d2e4b687\n\nWait two days after you activated another one."
+        after_help = "Example:\n  castor oidc keys retire 3f2a9c01d2e4b687\n\n\
+            Wait two days after activating another key."
     )]
     Retire {
-        /// Name of the key, as `castor oidc keys list` shows it.
+        /// Key id, as shown by `castor oidc keys list`.
         #[arg(allow_hyphen_values = true)]
         kid: String,
         #[command(flatten)]

@@ -23,12 +23,13 @@ use castor_services::uploaded;
 
 #[derive(Debug, Args)]
 pub(super) struct AddArgs {
-    /// File with the metadata of the application; `-` reads standard input.
+    /// File with the SP's metadata, or `-` for standard input.
     file: PathBuf,
-    /// What people read on the sign-in page. By default what the application calls itself.
+    /// Name that users see on the login page. Defaults to the name in the metadata.
     #[arg(long)]
     name: Option<String>,
-    /// The attributes of people that the application learns, with commas. A new application learns none without it.
+    /// Comma-separated attributes to release to the SP. Without this option, a new SP receives
+    /// none.
     #[arg(long, value_delimiter = ',', value_parser = attribute)]
     attributes: Vec<String>,
     #[command(flatten)]

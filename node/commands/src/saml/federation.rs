@@ -30,51 +30,59 @@ const GENERATOR: &str = "persistentIdGenerator";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum FederationCommand {
-    /// Lets all services in the signed metadata of a federation sign people in. Each learns what its categories stand for.
+    /// Registers all SPs in a federation's signed metadata. Each SP receives the attributes of its
+    /// entity categories.
     #[command(
         after_help = "Examples:\n  castor saml federation add https://mdq.example.org --mdq --certificate \
         /etc/castor/saml/federation.crt\n  castor saml federation add https://metadata.example.org/all.xml --certificate \
-        /etc/castor/saml/federation.crt \\\n    --salt-file salt.txt --id-attribute uid --encoding BASE64\n\nA second run \
-        with the same URL changes only what its options name. castor services shows, changes and deletes the definition."
+        /etc/castor/saml/federation.crt \\\n    --salt-file salt.txt --id-attribute uid --encoding BASE64\n\n\
+        Running the command again with the same URL changes only the options that you pass. Use \
+        castor services to show, change or delete the service definition."
     )]
     Add(Box<AddArgs>),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct AddArgs {
-    /// URL of the metadata, or the absolute path of a file that every node has. With `{0}` for the entity id it is the URL of a
-    /// metadata query server.
+    /// URL of the metadata, or the absolute path of a file that exists on every node. A URL with
+    /// `{0}` in place of the entity ID refers to a metadata query (MDQ) server.
     url: String,
-    /// The URL is the base of a metadata query server (MDQ): `/entities/{0}` is added.
+    /// Treats the URL as the base URL of an MDQ server, and appends `/entities/{0}`.
     #[arg(long)]
     mdq: bool,
-    /// PEM file with the certificates that sign the metadata. Every node needs it under this path.
+    /// PEM file with the certificates that sign the metadata. It must exist at this path on every
+    /// node.
     #[arg(long, value_name = "FILE")]
     certificate: PathBuf,
-    /// Name of the definition. By default "Federation".
+    /// Name of the service definition. Defaults to "Federation".
     #[arg(long)]
     name: Option<String>,
-    /// The categories to serve, with commas: access (or anonymous, pseudonymous, personalized), research-and-scholarship,
-    /// code-of-conduct, european-student-identifier. By default all.
+    /// Comma-separated entity categories to support: access (or anonymous, pseudonymous,
+    /// personalized), research-and-scholarship, code-of-conduct, european-student-identifier.
+    /// Defaults to all.
     #[arg(long, value_delimiter = ',')]
     categories: Vec<String>,
-    /// Registrars whose services get what they require without a category, with commas.
+    /// Comma-separated registrars whose SPs receive their required attributes even without an
+    /// entity category.
     #[arg(long, value_name = "REGISTRARS", value_delimiter = ',')]
     requested_from: Vec<String>,
-    /// Attributes that no service gets, with commas.
+    /// Comma-separated attributes that are never released.
     #[arg(long, value_name = "ATTRIBUTES", value_delimiter = ',', value_parser = attribute)]
     withheld: Vec<String>,
-    /// File with the salt of people's identifiers, such as Shibboleth's `idp.persistentId.salt`. By default the salt of
-    /// another federation, or a new one.
+    /// File with the salt for user identifiers, such as Shibboleth's `idp.persistentId.salt`.
+    /// Defaults to the salt of another federation, or else a new salt.
     #[arg(long, value_name = "FILE", requires = "encoding")]
     salt_file: Option<PathBuf>,
-    /// The attribute that identifiers are made from. It must never change or pass to another person. By default the user name.
+    /// Source attribute for user identifiers. Its value must never change or be reassigned to
+    /// another user. Defaults to the user name.
     #[arg(long, value_name = "ATTRIBUTE", value_parser = attribute)]
     id_attribute: Option<String>,
-    /// How persistent names are written. By default BASE32; with `--salt-file` say what the old server did.
+    /// Encoding of persistent IDs. Defaults to BASE32. With `--salt-file`, specify the encoding
+    /// that the old IdP used.
     #[arg(long, value_parser = ["BASE32", "BASE64"])]
     encoding: Option<String>,
-    /// Allows another salt, attribute or encoding than before. Services that know people take them for strangers afterwards.
+    /// Allows changing the salt, the source attribute or the encoding. SPs then treat existing
+    /// users as new users.
     #[arg(long)]
     change_identifiers: bool,
     #[command(flatten)]

@@ -27,33 +27,36 @@ const NAMES_AT_ONCE: usize = 5_000;
 /// So many lines that cannot be taken are named; the others are counted.
 const NAMED_MAX: usize = 20;
 
-/// Takes over the persistent ids that a Shibboleth identity provider has stored in its database, so that
-/// applications recognise people.
+/// Imports stored persistent IDs from the database of a Shibboleth IdP, so that SPs continue to
+/// recognize users.
 ///
-/// The file is the table shibpid as CSV. Any separator will do, and NULL may be \N, NULL or empty. Without a
-/// first line with the names of the columns they must be localEntity, peerEntity, persistentId,
-/// principalName, localId, peerProvidedId, creationDate, deactivationDate, in this order.
+/// The file is a CSV export of the table shibpid. Any separator is accepted, and NULL may be
+/// written as \N, NULL or an empty field. Without a header line, the columns must be in this order:
+/// localEntity, peerEntity, persistentId, principalName, localId, peerProvidedId, creationDate,
+/// deactivationDate.
 ///
-/// Of several ids of a person at an application the newest counts. If it is deactivated, the person gets a new,
-/// random one. A peerProvidedId is not used.
+/// If a user has several IDs for one SP, the newest is used. If that one is deactivated, the user
+/// gets a new, random ID. peerProvidedId is ignored.
 ///
-/// People are left out if their user name has several localIds, or their localId several user names: their ids may
-/// be those of somebody else. The command says what to do.
+/// Users are skipped if their user name has several localIds or their localId has several user
+/// names, because the IDs might belong to someone else. The command prints what to do in that case.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor saml import-ids shibpid.csv --dry-run\n  castor saml import-ids shibpid.csv\n  castor \
-    saml import-ids shibpid.csv --remove\n\nExit codes: 0 all rows were taken; 1 some were left out."
+    saml import-ids shibpid.csv --remove\n\n\
+    Exit codes: 0 all rows were imported; 1 some were skipped."
 )]
 pub(super) struct ImportIdsArgs {
     /// The exported table.
     file: PathBuf,
-    /// The localEntity whose ids are taken. Needed if the table has those of several identity providers.
+    /// The localEntity whose IDs to import. Required if the table has IDs of several IdPs.
     #[arg(long, value_name = "ENTITY-ID")]
     local_entity: Option<String>,
-    /// Removes the ids of the people and applications in the file, also random ones that Castor has made.
+    /// Removes the IDs of the users and SPs in the file, including random IDs that Castor
+    /// generated.
     #[arg(long)]
     remove: bool,
-    /// Says what would happen, and changes nothing.
+    /// Shows what would happen, without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

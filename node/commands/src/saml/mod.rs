@@ -22,7 +22,7 @@ use super::{Done, Failure, print, print_json, say};
 use castor_api::saml::{Application, Changed, Key, KeyState, Report};
 use castor_config::clock::Clock;
 
-/// Shows the SAML identity provider, and changes its keys on all nodes.
+/// Manages the SAML IdP: its SPs, its metadata, and its signing keys on all nodes.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  castor saml keys init && castor saml list")]
 pub(super) struct SamlArgs {
@@ -41,33 +41,36 @@ struct NodeAndFormat {
 
 #[derive(Debug, Subcommand)]
 enum SamlCommand {
-    /// Lists keys and applications, and what is wrong with an application's metadata.
+    /// Lists the signing keys and the SPs, with any problems in an SP's metadata.
     #[command(after_help = "Example:\n  castor saml list --json")]
     List(NodeAndFormat),
-    /// Connects an application by its metadata, which all nodes then have. Of one that is connected it replaces the metadata.
+    /// Registers an SP from its metadata on all nodes. If the SP is already registered, replaces
+    /// its metadata.
     #[command(
         after_help = "Examples:\n  castor saml add metadata.xml\n  castor saml add metadata.xml --name Wiki --attributes \
-        mail,displayName\n  curl -s https://wiki.example.org/Shibboleth.sso/Metadata | castor saml add -\n\nThe metadata \
-        becomes a part of the definition. castor services shows, changes and deletes it, and has its history."
+        mail,displayName\n  curl -s https://wiki.example.org/Shibboleth.sso/Metadata | castor saml add -\n\n\
+        The metadata is stored in the service definition. Use castor services to show, change or \
+        delete the definition, or to see its history."
     )]
     Add(add::AddArgs),
-    /// Connects the services of a federation.
+    /// Registers the SPs of a federation.
     #[command(subcommand)]
     Federation(federation::FederationCommand),
-    /// Shows and checks the metadata of the identity provider.
+    /// Shows and checks the IdP metadata.
     #[command(subcommand)]
     Metadata(metadata::MetadataCommand),
-    /// Changes the keys that sign.
+    /// Manages the signing keys.
     #[command(subcommand)]
     Keys(KeysCommand),
-    /// Takes over the signing key of an Apereo CAS or Shibboleth installation.
+    /// Imports the signing key of an Apereo CAS or Shibboleth installation.
     #[command(
         after_help = "Examples:\n  castor saml import /etc/cas/saml\n  castor saml import /opt/shibboleth-idp\n\n\
-        Reads idp-signing.key and idp-signing.crt, there or in the folder credentials, and the entity id in \
-        idp-metadata.xml, there or in the folder metadata."
+        Reads idp-signing.key and idp-signing.crt from the directory or its subdirectory \
+        credentials. Reads the entity ID from idp-metadata.xml in the directory or its \
+        subdirectory metadata."
     )]
     Import {
-        /// The folder.
+        /// Directory to import from.
         folder: PathBuf,
         #[command(flatten)]
         asked: NodeAndFormat,
@@ -77,46 +80,47 @@ enum SamlCommand {
 
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
-    /// Makes a key. The first one signs at once; a further one is published until you activate it.
+    /// Generates a signing key. The first key is active immediately; later keys are only published
+    /// until you activate them.
     #[command(
         after_help = "Examples:\n  castor saml keys init\n  castor saml keys init --bits 2048"
     )]
     Init {
-        /// Length of the RSA key: 2048, 3072 or 4096.
+        /// RSA key size in bits: 2048, 3072 or 4096.
         #[arg(long, default_value = "3072")]
         bits: u32,
-        /// Days until the certificate ends. Some applications refuse it afterwards.
+        /// Validity of the certificate in days. Some SPs reject an expired certificate.
         #[arg(long, default_value = "3650")]
         days: u32,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Adds a key that exists.
+    /// Adds an existing signing key.
     #[command(after_help = "Example:\n  castor saml keys add idp-signing.key idp-signing.crt")]
     Add {
         /// PEM file with the private key: RSA, or EC P-256 in PKCS#8 form.
         key: PathBuf,
-        /// PEM file with its certificate.
+        /// PEM file with the key's certificate.
         certificate: PathBuf,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Signs with another key from now on, on all nodes.
+    /// Makes another key the active signing key on all nodes.
     #[command(
         after_help = "Example:\n  castor saml keys activate 3f2a9c01d2e4b687\n\n\
-        Wait until all applications have read the new metadata: a day for those that fetch it, until you have \
-        told them for the others."
+        Wait until all SPs have the new metadata. Allow a day for SPs that fetch it \
+        automatically, and send it to the others yourself."
     )]
     Activate {
-        /// Id of the key, as `castor saml list` shows it.
+        /// Key id, as shown by `castor saml list`.
         id: String,
         #[command(flatten)]
         asked: NodeAndFormat,
     },
-    /// Removes a key that does not sign any more.
+    /// Removes an inactive signing key.
     #[command(after_help = "Example:\n  castor saml keys retire 3f2a9c01d2e4b687")]
     Retire {
-        /// Id of the key, as `castor saml list` shows it.
+        /// Key id, as shown by `castor saml list`.
         id: String,
         #[command(flatten)]
         asked: NodeAndFormat,

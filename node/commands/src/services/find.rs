@@ -26,16 +26,16 @@ use castor_services::trial::{self, Found, TrialAddress, TrialPerson};
 
 #[derive(Debug, Args)]
 pub(super) struct FindArgs {
-    /// URL of the application, as it sends it in `service`.
+    /// Service URL, as sent in the `service` parameter.
     url: String,
-    /// The URL is the entity id of a SAML 2 service provider.
+    /// Treats the URL as the entity ID of a SAML 2 SP.
     #[arg(long)]
     saml: bool,
-    /// Name of a person in the users file, to see what the application receives about them, and which
-    /// second factor they need there.
+    /// Name of a user in the users file. Shows the attributes that the service receives and the
+    /// second factor that the user needs for it.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Address from which the person comes: some rules look at it.
+    /// The user's IP address, for rules that depend on it.
     #[arg(long, value_name = "IP", requires = "user")]
     address: Option<IpAddr>,
     #[command(flatten)]

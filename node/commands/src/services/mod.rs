@@ -33,7 +33,7 @@ const PUBLIC_ONLY: &str = "serviceId does not fix the host, so Castor sends logo
 const ONE_ADDRESS: &str = "serviceId covers this one URL only, without a query or another page, but most \
     applications send the page that was asked for: end it with .*, unless the application always sends the same URL";
 
-/// Lists and checks service definitions.
+/// Manages the service registry: lists, checks and stores service definitions.
 #[derive(Debug, Args)]
 pub(super) struct ServicesArgs {
     #[command(subcommand)]
@@ -42,79 +42,91 @@ pub(super) struct ServicesArgs {
 
 #[derive(Debug, Subcommand)]
 enum ServicesCommand {
-    /// Lists the definitions in the order in which Castor tries them: those in files, and those that the cluster keeps.
+    /// Lists the service definitions in evaluation order, both from files and stored in the
+    /// cluster.
     #[command(after_help = "Examples:\n  castor services list\n  \
         castor services list --config ./castor.toml --json\n  \
-        castor services list --stored\n\nWithout a running node the list has only the files that the configuration names, and \
-        says so.")]
+        castor services list --stored\n\n\
+        If no node is running, the command lists only the configured files and prints a note \
+        about it.")]
     List {
         #[command(flatten)]
         source: SourceArgs,
-        /// Lists only the definitions that the cluster keeps, also those that a file replaces.
+        /// Lists only the definitions stored in the cluster, including those that a file overrides.
         #[arg(long)]
         stored: bool,
-        /// Administration socket of the node; by default that of the configuration.
+        /// Administration socket of the node. Defaults to the configured socket.
         #[arg(long, value_name = "PATH")]
         socket: Option<PathBuf>,
-        /// Prints the definitions as JSON, without salts. `from` says whether each is in a file or in the cluster.
+        /// Prints the definitions as JSON, without salts. `from` shows whether each comes from a
+        /// file or from the cluster.
         #[arg(long)]
         json: bool,
     },
-    /// Reads a folder of definitions as a node does, and says what is refused and what works
-    /// differently than in Apereo CAS.
+    /// Loads a directory of service definitions as a node does, and reports which are rejected and
+    /// what behaves differently from Apereo CAS.
     #[command(
         after_help = "Examples:\n  castor services check /etc/castor/services\n  castor services check ./from-apereo \
-        --json\n\nExits with 1 if a definition is refused or if there is none. A node uses the other definitions and \
-        refuses the applications that a refused one covers."
+        --json\n\n\
+        Exits with 1 if a definition is rejected or there are no definitions. A node uses the \
+        remaining definitions, and denies access to the services that a rejected definition \
+        matches."
     )]
     Check {
-        /// Folder with the definitions.
+        /// Directory with the service definitions.
         folder: PathBuf,
         /// Prints JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Says which definition covers a URL, which others do as well, and what the application
-    /// receives.
+    /// Shows which service definition applies to a URL, which others also match, and what the
+    /// service receives.
     #[command(
         after_help = "Examples:\n  castor services find https://app.example.edu/start\n  castor services find \
-        https://app.example.edu/start --user mlee7\n  castor services find --saml https://sp.example.edu/shibboleth\n\nAsks the running node for the \
-        definitions that the cluster keeps; without one it looks only at the files that the configuration names, and says so. \
-        Exits with 1 if the application, or the person there, is refused, and says why."
+        https://app.example.edu/start --user mlee7\n  castor services find --saml https://sp.example.edu/shibboleth\n\n\
+        Queries the running node for the definitions stored in the cluster. If no node is \
+        running, the command uses only the configured files and prints a note about it. If the \
+        service or the user is denied access, it prints the reason and exits with 1."
     )]
     Find(find::FindArgs),
-    /// Stores definitions in the cluster: all nodes have them a moment later, and keep them.
+    /// Stores service definitions in the cluster. They reach all nodes within moments, and are
+    /// persistent.
     #[command(
         after_help = "Examples:\n  castor services put wiki-1001.json\n  castor services get 1001 | sed \
-        s/old/new/ | castor services put -\n\nA definition with the same id is replaced; its history keeps it. If both \
-        name and address are others, the command asks before, and needs --yes without a terminal. All definitions of one \
-        command are stored, or none."
+        s/old/new/ | castor services put -\n\n\
+        A definition with the same id is replaced and remains in the history. If both the name \
+        and the URL differ, the command asks for confirmation; without a terminal, pass --yes. \
+        Either all definitions are stored or none."
     )]
     Put(stored::PutArgs),
-    /// Prints a stored definition.
+    /// Prints a stored service definition.
     #[command(
-        after_help = "Example:\n  castor services get 1001 > wiki-1001.json\n\nThe member storedVersion names the version. So castor \
-        services put knows what somebody else has changed since, and asks before it undoes that."
+        after_help = "Example:\n  castor services get 1001 > wiki-1001.json\n\n\
+        The field storedVersion identifies the version. castor services put uses it to detect \
+        changes that someone else has made since, and asks before it overwrites them."
     )]
     Get(stored::IdArgs),
-    /// Deletes a stored definition. Its history stays.
+    /// Deletes a stored service definition. Its history is kept.
     #[command(after_help = "Example:\n  castor services delete 1001")]
     Delete(stored::IdArgs),
-    /// Shows who changed a stored definition, when, and what.
+    /// Shows the history of a stored service definition: who changed what, and when.
     #[command(after_help = "Example:\n  castor services history 1001")]
     History(stored::IdArgs),
-    /// Puts an earlier version of a stored definition in force again, also of a deleted one.
+    /// Restores an earlier version of a stored service definition, even if the definition was
+    /// deleted.
     #[command(after_help = "Example:\n  castor services restore 1001 0.1766300000000.0.cas1")]
     Restore(stored::RestoreArgs),
-    /// Stores all definitions of a folder in the cluster.
+    /// Stores all service definitions from a directory in the cluster.
     #[command(
         after_help = "Examples:\n  castor services import /etc/castor/services --dry-run\n  castor services \
-        import /etc/castor/services\n\nIf one definition is wrong, none is stored, and the command names all wrong ones: without one, another \
-        definition for the same addresses could let everybody in. Before a definition is replaced by one with \
-        another name or address, the command asks; without a terminal it needs --yes."
+        import /etc/castor/services\n\n\
+        If any definition is invalid, the command stores none and lists all invalid ones. If one \
+        were skipped, another definition that matches the same URLs could grant access to \
+        everyone. The command asks for confirmation before it replaces a definition with one \
+        that has a different name or URL; without a terminal, pass --yes."
     )]
     Import(stored::ImportArgs),
-    /// Writes the stored definitions to a folder, one file each.
+    /// Writes the stored service definitions to a directory, one file each.
     #[command(after_help = "Example:\n  castor services export ./services")]
     Export(stored::FolderArgs),
 }

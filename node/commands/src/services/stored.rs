@@ -24,10 +24,11 @@ use castor_services::json as source;
 
 #[derive(Debug, Args)]
 pub(super) struct PutArgs {
-    /// Files with one definition each; `-` reads one from standard input.
+    /// Files with one service definition each, or `-` to read one from standard input.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Replaces definitions by others with the same id, and changes of other people, without asking.
+    /// Replaces definitions that have the same id, and overwrites other operators' changes, without
+    /// asking for confirmation.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -39,7 +40,7 @@ pub(super) struct PutArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct IdArgs {
-    /// Id of the definition.
+    /// Id of the service definition.
     id: i64,
     #[command(flatten)]
     node: NodeArgs,
@@ -50,9 +51,9 @@ pub(super) struct IdArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
-    /// Id of the definition.
+    /// Id of the service definition.
     id: i64,
-    /// Number of the version, from `castor services history`.
+    /// Version, as shown by `castor services history`.
     version: String,
     #[command(flatten)]
     node: NodeArgs,
@@ -63,7 +64,7 @@ pub(super) struct RestoreArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct FolderArgs {
-    /// Folder with the files.
+    /// Directory with the definition files.
     folder: PathBuf,
     #[command(flatten)]
     node: NodeArgs,
@@ -74,12 +75,13 @@ pub(super) struct FolderArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
-    /// Folder with the definitions.
+    /// Directory with the service definitions.
     folder: PathBuf,
-    /// Only says what would be added and changed.
+    /// Shows what would be added and changed, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Replaces definitions by others with the same id, and changes of other people, without asking.
+    /// Replaces definitions that have the same id, and overwrites other operators' changes, without
+    /// asking for confirmation.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -31,7 +31,7 @@ use common::Common;
 use plan::Plan;
 use write::{Folder, Written};
 
-/// Makes everything that hosts need to become a cluster.
+/// Generates everything needed to install a cluster on a set of hosts.
 #[derive(Debug, Args)]
 pub(super) struct SetupArgs {
     #[command(subcommand)]
@@ -40,23 +40,28 @@ pub(super) struct SetupArgs {
 
 #[derive(Debug, Subcommand)]
 enum SetupCommand {
-    /// Prints a plan to fill in: names and addresses of the hosts, and what people will see.
+    /// Prints a plan template to fill in: the names and addresses of the hosts, and what users will
+    /// see.
     #[command(after_help = "Example:\n  castor setup plan > cluster.toml")]
     Plan,
-    /// Makes an archive for each host of a plan. Unpacked there, its script `install` does the rest.
+    /// Creates an archive for each host in a plan. Unpack it on the host and run its `install`
+    /// script.
     #[command(after_help = "Examples:\n  castor setup write cluster.toml\n  \
         ssh root@10.0.0.1 castor setup export | castor setup write cluster.toml --from -\n  \
         printf '%s\\n' \"$PASSWORD\" | castor setup write cluster.toml --password --json\n\n\
-        The folder also has authority/, whose keys make nodes of this cluster: keep a copy of it, and \
-        none on a node. A second run keeps keys, users and definitions, and makes what is missing: the \
-        files of a node that was added to the plan, and certificates that end within 60 days.\n\
-        Exit codes: 0 written, 1 something cannot be read or written, 2 the plan has mistakes.")]
+        The output directory also contains authority/, whose keys can add nodes to this cluster. \
+        Keep a copy of it, but never on a node. Running the command again keeps the keys, users \
+        and service definitions, creates the files for nodes added to the plan, and renews \
+        certificates that expire within 60 days.\nExit codes: 0 written, 1 a file cannot be read \
+        or written, 2 the plan has errors.")]
     Write(WriteArgs),
-    /// Prints what this node has in common with all others, for `setup write --from`.
+    /// Exports the configuration that this node has in common with all others, for
+    /// `setup write --from`.
     #[command(after_help = "Example:\n  \
         ssh root@10.0.0.1 castor setup export | castor setup write cluster.toml --from -\n\n\
-        These are its settings beyond the plan, its users, definitions and templates, and the present keys of the cluster. \
-        Who has these keys can forge sessions: do not leave them in a file.")]
+        The export contains the settings that are not in the plan, the users, service \
+        definitions and templates, and the current cluster keys. Anyone who has these keys can \
+        forge sessions, so do not leave the export in a file.")]
     Export(ExportArgs),
 }
 
@@ -69,20 +74,21 @@ struct ExportArgs {
 
 #[derive(Debug, Args)]
 struct WriteArgs {
-    /// The plan.
+    /// Plan file.
     #[arg(value_name = "PLAN")]
     plan: PathBuf,
-    /// Folder for the archives; by default beside the plan, with its name: cluster for cluster.toml.
+    /// Output directory for the archives. Defaults to a directory next to the plan and named after
+    /// it: cluster for cluster.toml.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The program that the nodes will run; by default this one.
+    /// The castor binary to install on the nodes. Defaults to this one.
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// Reads the first user's password from standard input; by default one is made.
+    /// Reads the first user's password from standard input. By default, a password is generated.
     #[arg(long)]
     password: bool,
-    /// Takes over settings, users, definitions and keys of a running node first: what `castor setup export` printed there. `-` is
-    /// standard input.
+    /// First imports the settings, users, service definitions and keys of a running node, from the
+    /// output of `castor setup export`. `-` reads standard input.
     #[arg(long, value_name = "FILE", conflicts_with = "password")]
     from: Option<PathBuf>,
     /// Prints JSON.

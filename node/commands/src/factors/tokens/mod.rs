@@ -26,12 +26,15 @@ const FILE_MAX: u64 = 32 << 20;
 /// Tokens in one request.
 const AT_ONCE: usize = 500;
 
-/// Keeps a list of hardware tokens, and gives them to people who have no phone.
+/// Manages hardware TOTP tokens and assigns them to users who have no phone.
 ///
-/// A token is a small device that shows a code, usually for 30 or 60 seconds. Its maker sends a list
-/// with the secrets.
+/// A hardware token is a small device that displays a code, usually for 30 or 60 seconds. The
+/// vendor supplies a file with the secrets.
 #[derive(Debug, Args)]
-#[command(after_help = "Any node answers for the whole cluster. No command shows a secret.")]
+#[command(
+    after_help = "You can run these commands on any node; they apply to the whole cluster. \
+    They never show a secret."
+)]
 pub(super) struct TokensArgs {
     #[command(subcommand)]
     command: TokensCommand,
@@ -40,12 +43,12 @@ pub(super) struct TokensArgs {
 #[derive(Debug, Subcommand)]
 enum TokensCommand {
     Import(ImportArgs),
-    /// Lists the tokens, and who has them.
+    /// Lists the hardware tokens and their users.
     #[command(
         after_help = "Examples:\n  castor factors tokens list\n  castor factors tokens list --free --json"
     )]
     List {
-        /// Only those that nobody has.
+        /// Lists only unassigned tokens.
         #[arg(long)]
         free: bool,
         #[command(flatten)]
@@ -54,14 +57,14 @@ enum TokensCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Gives a token to a person, beside what they have.
+    /// Assigns a token to a user, in addition to the user's other factors.
     #[command(after_help = "Examples:\n  castor factors tokens give T0001 jane")]
     Give {
-        /// The serial number on the token.
+        /// Serial number printed on the token.
         serial: String,
-        /// Name of the user.
+        /// User name.
         user: String,
-        /// Even if Castor knows nobody of this name.
+        /// Assigns the token even if the user is unknown to Castor.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -70,12 +73,13 @@ enum TokensCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Takes a token back from the person who has it, so that somebody else can get it.
+    /// Unassigns a token, so that it can be assigned to another user.
     ///
-    /// People can also remove it at /account. Whoever had nothing else needs a reset for the next factor.
+    /// Users can also remove their token at /account. A user who has no other factor needs a reset
+    /// to enroll a new one.
     #[command(after_help = "Examples:\n  castor factors tokens take T0001")]
     Take(OneArgs),
-    /// Removes a token that nobody has from the list, such as a broken one.
+    /// Removes an unassigned token from the inventory, for example a broken one.
     #[command(after_help = "Examples:\n  castor factors tokens remove T0001")]
     Remove(OneArgs),
 }
@@ -83,7 +87,7 @@ enum TokensCommand {
 /// One token.
 #[derive(Debug, Args)]
 struct OneArgs {
-    /// The serial number on the token.
+    /// Serial number printed on the token.
     serial: String,
     #[command(flatten)]
     node: NodeArgs,
@@ -92,29 +96,30 @@ struct OneArgs {
     json: bool,
 }
 
-/// Takes the tokens of a maker's file into the list.
+/// Imports hardware tokens from a vendor's seed file.
 ///
-/// The file is a table (CSV) or PSKC (RFC 6030). A table has the serial number, the secret in
-/// hexadecimal digits or Base32, and perhaps the kind (totp), the digits of a code, the seconds for
-/// which it is shown, and the algorithm, in any order. Without them a token has 6 digits, 30 seconds and
-/// SHA-1. Tokens that count how often somebody presses a button (HOTP) cannot be taken.
+/// The file is CSV or PSKC (RFC 6030). A CSV file has the serial number and the secret (hexadecimal
+/// or Base32), and optionally the type (totp), the number of digits, the period in seconds and the
+/// algorithm, in any order. The defaults are 6 digits, 30 seconds and SHA-1. Counter-based tokens
+/// (HOTP) are not supported.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  castor factors tokens import tokens.csv --dry-run\n  castor factors tokens import tokens.csv\n  \
-    castor factors tokens import tokens.pskc --key-file transport-key.txt\n\nDelete the file afterwards: whoever has it can make \
-    everybody's codes.\n\nExit codes: 0 all tokens are in the list; 1 some cannot be taken."
+    castor factors tokens import tokens.pskc --key-file transport-key.txt\n\n\
+    Delete the file afterwards: anyone who has it can generate the codes of all its \
+    tokens.\n\nExit codes: 0 all tokens are in the inventory; 1 some could not be imported."
 )]
 struct ImportArgs {
-    /// Files of the maker.
+    /// Seed files from the vendor.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// File with the key of an encrypted PSKC file, in hexadecimal digits, as the maker sent it.
+    /// File with the key of an encrypted PSKC file, in hexadecimal, as supplied by the vendor.
     #[arg(long, value_name = "FILE", conflicts_with = "passphrase_file")]
     key_file: Option<PathBuf>,
-    /// File with the passphrase of an encrypted PSKC file in its first line.
+    /// File with the passphrase of an encrypted PSKC file on its first line.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Says what would happen, and changes nothing.
+    /// Shows what would happen, without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

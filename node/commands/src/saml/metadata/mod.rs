@@ -46,26 +46,28 @@ const DOCTOR_TIMES: [Duration; 2] = [Duration::from_millis(800), Duration::from_
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MetadataCommand {
-    /// Prints the metadata of the identity provider, for a federation or an application.
+    /// Prints the IdP metadata, for a federation or an SP.
     #[command(after_help = "Example:\n  castor saml metadata show > metadata.xml")]
     Show(NodeArgs),
-    /// Tests the metadata against what federations demand, and compares it with their copy.
+    /// Checks the IdP metadata against federation requirements, and compares it with the
+    /// federation's copy.
     #[command(
         after_help = "Examples:\n  castor saml metadata check\n  castor saml metadata check --copy federation.xml\n  castor saml \
-        metadata check --copy 'https://mdq.example.org/entities/{0}' --certificate federation.crt\n\nIt changes nothing. \
-        docs/operating/federation.md explains the 16 points.\n\nExit codes: 0 nothing is wrong, though there may be advice, 1 \
-        the node or the copy could not be read, 2 wrong usage, 3 something is wrong."
+        metadata check --copy 'https://mdq.example.org/entities/{0}' --certificate federation.crt\n\n\
+        The command changes nothing. docs/operating/federation.md explains the 16 \
+        checks.\n\nExit codes: 0 no problems, though there may be advice, 1 the node or the copy \
+        could not be read, 2 usage error, 3 problems were found."
     )]
     Check(CheckArgs),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArgs {
-    /// Where the federation's copy is: a file, the URL of one, or an MDQ server with {0} for the entity id. By default the MDQ
-    /// servers that definitions name.
+    /// Location of the federation's copy: a file, a URL, or an MDQ URL with {0} for the entity ID.
+    /// Defaults to the MDQ servers in the service definitions.
     #[arg(long, value_name = "FILE|URL")]
     copy: Option<String>,
-    /// PEM file with the certificate that must have signed this copy.
+    /// PEM file with the certificate that verifies the signature of the copy.
     #[arg(long, value_name = "FILE", requires = "copy")]
     certificate: Option<PathBuf>,
     #[command(flatten)]
