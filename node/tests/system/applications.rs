@@ -204,7 +204,7 @@ fn a_second_factor_opens_its_page_and_a_second_start_keeps_everything() {
     let letters = Letters::of(&demo, 0);
     let reset = demo.admin(0, &["factors", "reset", "casuser", "--force"]);
     assert!(reset.status.success(), "{reset:?}");
-    let letter = letters.wait_for("The help desk has given a pass for your account");
+    let letter = letters.wait_for("The help desk has issued a bypass code for your account");
     assert!(letter.contains("To: casuser@example.org"), "{letter}");
 
     let mut person = demo.person();

@@ -256,7 +256,8 @@ mod tests {
         let zone = moment(0, TimeZone::system());
         let expected = format!(
             "A recovery code was used for your account.\nCodes left: 3.\n\n\
-             Account: janeBcc: all\nTime: {zone}\nAddress: 192.0.2.7\nWith: Firefox, Linux\n\n\
+             Account: janeBcc: all\nTime: {zone}\n\
+             IP address: 192.0.2.7\nBrowser: Firefox, Linux\n\n\
              If you did this or asked for it, you need not do anything.\n\
              If not, change your password at once, and tell the help desk.\n\n\
              Change your password: https://id.example.edu/password\nHelp: +4930123\n\

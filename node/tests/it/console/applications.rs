@@ -76,9 +76,9 @@ async fn an_application_is_registered_by_name_and_address() {
     assert!(found.body.contains("1 application<") && found.body.contains(&id));
     let tried = format!("{LIST}?url=wiki.example.org/x&person=casuser");
     let tried = admin.get(router, &tried).await.body;
-    assert!(tried.contains("casuser gets in to Wiki."), "{tried}");
+    assert!(tried.contains("casuser has access to Wiki."), "{tried}");
     assert!(tried.contains("casuser@example.edu") && !tried.contains("secret"));
-    assert!(tried.contains("no rule means this person"), "{tried}");
+    assert!(tried.contains("no rule applies to this user"), "{tried}");
     let record = cluster.audit(0);
     let saved = record
         .iter()
@@ -100,14 +100,14 @@ async fn a_draft_is_tried_and_mistakes_are_told_without_saving() {
     ];
     let tried = send(&mut admin, router, &page, "save", &fields).await;
     assert!(
-        tried.body.contains("professor does not get in to Wiki."),
+        tried.body.contains("professor is denied access to Wiki."),
         "{}",
         tried.body
     );
     assert!(tried.body.contains("value=\"https://docs.example.org\""));
     for (field, typed, says) in [
-        ("name", "", "Give it a name."),
-        ("address", "my wiki", "This is not an address."),
+        ("name", "", "Enter a name."),
+        ("address", "my wiki", "This is not a URL."),
         ("logout", "nowhere", "must be http or https"),
         ("text", "{ \"id\": 1", "line 1"),
     ] {
@@ -261,9 +261,17 @@ async fn a_closed_application_is_called_closed_as_long_as_it_is() {
     assert!(!closed.body.contains("Wiki is saved"));
     let id = hidden(&page, "save", "id");
     let later = admin.get(router, &format!("{LIST}/{id}")).await;
-    assert!(later.body.contains("lets nobody in"), "{}", later.body);
+    assert!(
+        later.body.contains("nobody can log in to it"),
+        "{}",
+        later.body
+    );
     let open = send(&mut admin, router, &later, "change", &[("do", "enable")]).await;
-    assert!(!open.body.contains("lets nobody in"), "{}", open.body);
+    assert!(
+        !open.body.contains("nobody can log in to it"),
+        "{}",
+        open.body
+    );
 }
 
 #[tokio::test]
@@ -273,7 +281,7 @@ async fn before_a_deletion_the_page_says_who_else_covers_the_address() {
     let id = hidden(&page, "save", "id");
     let path = format!("{LIST}/{id}/history?delete=true");
     let alone = admin.get(router, &path).await;
-    let nobody = "nobody can sign in there then";
+    let nobody = "nobody will be able to log in there";
     assert!(alone.body.contains(nobody), "{}", alone.body);
     let new = admin.get(router, &format!("{LIST}/new")).await;
     let wide = [
@@ -286,13 +294,11 @@ async fn before_a_deletion_the_page_says_who_else_covers_the_address() {
     assert_eq!(wide.status, 200, "{}", wide.body);
     let covered = admin.get(router, &path).await;
     assert!(!covered.body.contains(nobody), "{}", covered.body);
-    assert!(covered.body.contains("All hosts covers this address, too"));
+    assert!(covered.body.contains("All hosts also matches this URL"));
     send(&mut admin, router, &wide, "change", &[("do", "disable")]).await;
     let closed = admin.get(router, &path).await;
     assert!(
-        closed
-            .body
-            .contains("All hosts covers this address, too, and"),
+        closed.body.contains("All hosts also matches this URL, and"),
         "{}",
         closed.body
     );
@@ -303,12 +309,12 @@ async fn the_form_speaks_of_its_own_fields() {
     let (cluster, mut admin, page) = with_wiki().await;
     let router = &cluster.nodes[0].router;
     assert!(page.body.contains("memberOf"), "{}", page.body);
-    assert!(page.body.contains("The whole value counts"));
+    assert!(page.body.contains("Enter the complete value"));
     for (address, says) in [
-        ("ftp://wiki.example.org", "This is not an address."),
+        ("ftp://wiki.example.org", "This is not a URL."),
         (
             "^https://wiki(",
-            "Address</span> <span lang=\"en\">unclosed group",
+            "Service URL</span> <span lang=\"en\">unclosed group",
         ),
     ] {
         let fields = [("address", address), ("do", "save")];
@@ -379,14 +385,14 @@ async fn a_saml_application_is_registered_by_its_metadata() {
     let tried = [&fields[..], &[("person", "casuser")]].concat();
     let tried = send(&mut admin, router, &page, "save", &tried).await;
     assert!(
-        tried.body.contains("casuser gets in to Wiki."),
+        tried.body.contains("casuser has access to Wiki."),
         "{}",
         tried.body
     );
     let saved = [&fields[..], &[("do", "save")]].concat();
     let page = send(&mut admin, router, &page, "save", &saved).await;
     assert!(page.body.contains("Wiki is saved"), "{}", page.body);
-    assert!(page.body.contains("Kept by the cluster"), "{}", page.body);
+    assert!(page.body.contains("Stored in the cluster"), "{}", page.body);
     let services = &cluster.nodes[0].sso.services;
     let service = services.service_provider(entity_id, &[]).unwrap();
     assert_eq!(service.document["metadata"], good.replace("\r\n", "\n"));
@@ -412,7 +418,7 @@ async fn a_saml_application_is_registered_by_its_metadata() {
     assert_eq!(taken.await.0, 200);
     let tried = format!("{LIST}?url={}&person=casuser", encode(entity_id));
     let tried = admin.get(router, &tried).await.body;
-    for part in ["another one for each session", "(transient)", "c29tZQ"] {
+    for part in ["random for each session", "(transient)", "c29tZQ"] {
         assert!(tried.contains(part), "{part}: {tried}");
     }
 }
@@ -437,7 +443,7 @@ async fn the_form_for_openid_connect_says_what_belongs_into_empty_fields_and_wha
     let (_, said) = answer.body.split_once("Nothing has been saved").unwrap();
     let said = said.split_once("</ul>").unwrap().0;
     for part in [
-        "Give it a name",
+        "Enter a name",
         "The redirect URI is missing",
         "a claim such as",
     ] {
@@ -446,7 +452,7 @@ async fn the_form_for_openid_connect_says_what_belongs_into_empty_fields_and_wha
     assert_eq!(said.matches("<li>").count(), 3, "{said}");
     let fields = with("Wiki", "https://wiki.example.org/cb", "mail, gruops");
     let saved = send(&mut admin, router, &page, "save", &fields).await;
-    let warning = "no attribute for them: <span lang=\"en\">gruops</span>";
+    let warning = "has an attribute for them: <span lang=\"en\">gruops</span>";
     assert!(saved.body.contains(warning), "{}", saved.body);
 }
 
@@ -473,7 +479,7 @@ async fn an_application_with_openid_connect_is_shown_its_settings_and_its_secret
     for (address, says) in [
         ("http://gitlab.example.org", "use https"),
         ("https://*.example.org", "write the whole address"),
-        ("", "Bei dieser Anwendung genügt ihre Adresse"),
+        ("", "Bei dieser Anwendung genügt ihre Basis-URL"),
     ] {
         let answer = send(&mut admin, router, &page, "save", &with(address)).await;
         assert_eq!(answer.status, 400, "{address}");
@@ -510,7 +516,7 @@ async fn an_application_with_openid_connect_is_shown_its_settings_and_its_secret
     ];
     let tried = send(&mut admin, router, &page, "save", &fields).await;
     assert!(
-        tried.body.contains("casuser kommt bei Unser GitLab hinein"),
+        tried.body.contains("casuser hat Zugriff auf Unser GitLab"),
         "{}",
         tried.body
     );

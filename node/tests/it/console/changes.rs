@@ -202,7 +202,7 @@ async fn a_form_that_waits_is_shown_to_nobody_else() {
     let first = browser.post(routers[0], END, &fields).await;
     let login = first.header("location").to_owned();
     let page = open_as(&mut browser, &routers, &login, VIEWER).await;
-    assert!(page.body.contains("no longer here"), "{}", page.body);
+    assert!(page.body.contains("no longer pending"), "{}", page.body);
     assert!(!page.body.contains("typed by the first"));
 }
 
@@ -265,7 +265,7 @@ async fn only_applications_that_are_told_are_counted() {
         let fields = [("token", &*token), ("user", "professor")];
         let answer = admin.post(router, END, &fields).await;
         let page = follow(&mut admin, &[router], answer).await;
-        let says = format!("told to sign out: {told}.");
+        let says = format!("notified by single logout: {told}.");
         assert!(page.body.contains(&says), "{tells}: {}", page.body);
     }
 }

@@ -130,7 +130,7 @@ async fn refusals_are_explained_in_both_languages_and_silent_nodes_are_named() {
     cluster.audit(0);
     for (language, says) in [
         ("en", "No service definition covers"),
-        ("de", "Keine Definition gilt"),
+        ("de", "Keine Definition passt"),
     ] {
         let mut browser = browser().with("accept-language", language);
         let path = format!("/cas/console/refusals?reference={reference}");

@@ -83,7 +83,7 @@ async fn the_console_shows_a_provider_and_what_does_not_fit_it() {
     }
     let path = "/cas/console/applications?url=https://lab.example.edu/&person=casuser";
     let page = admin.get(router, path).await.body;
-    assert!(page.contains("It takes no password"), "{page}");
+    assert!(page.contains("It does not accept passwords"), "{page}");
 }
 
 #[tokio::test]
@@ -153,7 +153,7 @@ async fn a_session_has_its_provider_and_no_marks() {
     }
     let page = open_as(&mut browser(), &[router], "/cas/console/sessions", ADMIN).await;
     assert_eq!(
-        page.body.matches("through <bdi>guests</bdi>").count(),
+        page.body.matches("via <bdi>guests</bdi>").count(),
         1,
         "{}",
         page.body

@@ -166,7 +166,7 @@ async fn the_page_speaks_both_languages() {
     assert!(page.body.contains("<html lang=\"de\"") && page.body.contains("Noch keine App"));
     let setup = send(&mut jane, node, (&page, "/app"), &[]).await;
     assert!(
-        setup.body.contains("Scannen Sie dieses Bild"),
+        setup.body.contains("Scannen Sie diesen QR-Code"),
         "{}",
         setup.body
     );

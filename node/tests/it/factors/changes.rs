@@ -64,7 +64,7 @@ async fn an_old_factor_must_be_shown_again_and_so_must_an_old_password() {
         let mut jane = old_session(node, minutes, &marks).await;
         let page = jane.get(&node.router, ACCOUNT).await;
         let page = follow(&mut jane, &[&node.router], page).await;
-        assert!(page.body.contains("Apps that show codes"), "{}", page.body);
+        assert!(page.body.contains("Authenticator apps"), "{}", page.body);
         for place in ["/cas/account/app", "/cas/account/key"] {
             let token = hidden(&page, &format!("action=\"{place}\""), "token");
             let answer = jane.post(&node.router, place, &[("token", token)]).await;
@@ -186,7 +186,7 @@ async fn an_application_that_wants_a_factor_keeps_the_last_one() {
         let mut phone = give_app(node, person.0, "Phone").await;
         let (mut browser, page) = signed_in(node, person, Some(&mut phone)).await;
         assert_eq!(
-            page.body.contains("Bank wants a code from an app"),
+            page.body.contains("Bank requires a code from an app"),
             !is_free
         );
         // Whoever makes up the form gets the same answer as one whose page is old.

@@ -33,7 +33,7 @@ async fn it_works_all_day_and_changes_nothing() {
         let mut jane = browser();
         let (asked, login) = with_password(&mut jane, node, ACCOUNT, CASUSER).await;
         assert!(
-            asked.body.contains("Pass for today"),
+            asked.body.contains("Bypass code for today"),
             "{number}: {}",
             asked.body
         );
@@ -43,7 +43,7 @@ async fn it_works_all_day_and_changes_nothing() {
         assert!(page.body.contains("Phone"), "{number}: {page:?}");
         let refused = send(&mut jane, node, (&page, "/app"), &[]).await;
         assert!(
-            refused.status == 403 && refused.body.contains("pass for the day"),
+            refused.status == 403 && refused.body.contains("bypass code for today"),
             "{refused:?}"
         );
     }

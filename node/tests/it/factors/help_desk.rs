@@ -114,7 +114,7 @@ async fn it_finds_why_somebody_was_refused_but_nobody_who_may_do_more() {
 async fn it_cannot_take_over_an_administrator() {
     for (admins, language, says) in [
         ("casuser", "en", "an administrator has to do this"),
-        ("memberOf=staff", "de", "Das muss der Betrieb tun"),
+        ("memberOf=staff", "de", "Das muss ein Administrator tun"),
     ] {
         let cluster = cluster(&[
             ("console.help_desk", "professor"),

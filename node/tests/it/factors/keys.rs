@@ -157,8 +157,8 @@ async fn a_key_replaces_an_app_only_where_it_is_accepted() {
             confirm(&mut jane, node, &asked, &answer).await;
         }
         let page = send(&mut jane, node, (&page, "/key"), &[]).await;
-        assert!(page.body.contains("as many of these as possible"));
-        assert_eq!(page.body.contains("does not help there"), !goes);
+        assert!(page.body.contains("cannot add any more of these"));
+        assert_eq!(page.body.contains("It does not accept a"), !goes);
         let known = record(node, "casuser");
         assert_eq!(known.keys.len(), 20);
         for (id, is_gone) in [

@@ -84,7 +84,7 @@ async fn each_event_makes_one_mail_without_secrets() {
             "You have new recovery codes",
             "A recovery code was used for your account",
             "An authenticator app was removed from your account",
-            "The help desk has given a pass for your account",
+            "The help desk has issued a bypass code for your account",
         ]
     );
     assert!(letters[2].contains("Codes left: 9."), "{}", letters[2]);

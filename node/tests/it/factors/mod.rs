@@ -147,7 +147,7 @@ async fn signed_in(
     }
     let page = follow(&mut browser, &[&node.router], answer).await;
     assert!(
-        page.status == 200 && page.body.contains("Apps that show codes"),
+        page.status == 200 && page.body.contains("Authenticator apps"),
         "{page:?}"
     );
     (browser, page)

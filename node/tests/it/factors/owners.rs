@@ -173,7 +173,7 @@ async fn after_a_marriage_people_need_the_factor_that_they_have() {
     assert!(answer.ticket().is_some(), "{answer:?}");
     let told = newcomer.get(&node.router, ACCOUNT).await;
     let told = follow(&mut newcomer, &[&node.router], told).await;
-    assert!(!told.body.contains("Apps that show codes"), "{}", told.body);
+    assert!(!told.body.contains("Authenticator apps"), "{}", told.body);
 }
 
 #[tokio::test]

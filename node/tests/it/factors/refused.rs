@@ -92,14 +92,14 @@ async fn a_mistyped_pass_or_recovery_code_is_told_at_its_own_field() {
             "day_pass",
             LONG,
             "dayPass",
-            "This pass is not right",
+            "This bypass code is not right",
             "wrong_pass",
         ),
         (
             "day_pass",
             "ABCD",
             "dayPass",
-            "This pass is not right",
+            "This bypass code is not right",
             "wrong_pass",
         ),
         (

@@ -45,12 +45,12 @@ async fn a_reset_ends_everything_and_the_pass_leads_to_a_new_app() {
     for wrong in [&*phone.code(), "ABCD-EFGH-JKLM-NPQR", ""] {
         let (asked, login) = with_password(&mut thief, node, "/cas/login", CASUSER).await;
         assert!(
-            asked.body.contains("Pass from the help desk"),
+            asked.body.contains("Bypass code from the help desk"),
             "{}",
             asked.body
         );
         let again = with_code(&mut thief, node, (&asked, &login), wrong).await;
-        assert!(again.status == 401 && again.body.contains("This pass is not right"));
+        assert!(again.status == 401 && again.body.contains("This bypass code is not right"));
     }
     let mut jane = browser();
     let (asked, login) = with_password(&mut jane, node, "/cas/login", CASUSER).await;
@@ -89,7 +89,7 @@ async fn after_a_reset_no_password_alone_sets_up_a_factor() {
     let mut thief = browser();
     let (asked, _) = with_password(&mut thief, node, ACCOUNT, CASUSER).await;
     assert!(
-        asked.body.contains("Pass from the help desk"),
+        asked.body.contains("Bypass code from the help desk"),
         "{}",
         asked.body
     );
@@ -121,7 +121,7 @@ async fn two_operators_are_needed_where_the_configuration_says_so() {
     let path = "/cas/console/factors?user=jane&reset=true";
     let page = open_as(&mut admin, &routers, path, PROFESSOR).await;
     assert!(
-        page.body.contains("wants to remove everything here"),
+        page.body.contains("has asked to remove all factors"),
         "{}",
         page.body
     );
@@ -163,7 +163,7 @@ async fn the_console_shows_factors_and_lets_nobody_reset_their_own() {
     let (mut admin, routers) = (browser(), [&node.router]);
     let page = open_as(&mut admin, &routers, "/cas/console/factors", CASUSER).await;
     assert!(
-        page.body.contains("1 person has a second factor"),
+        page.body.contains("1 user has a second factor"),
         "{}",
         page.body
     );
@@ -171,7 +171,7 @@ async fn the_console_shows_factors_and_lets_nobody_reset_their_own() {
     let sure = "/cas/console/factors?user=jane&reset=true";
     assert!(page.body.contains(&sure.replace('&', "&amp;")), "{page:?}");
     let page = admin.get(&node.router, sure).await;
-    assert!(page.body.contains("A pass for jane?") && !page.body.contains("Nobody has"));
+    assert!(page.body.contains("bypass code for jane?") && !page.body.contains("No user has"));
     let token = hidden(&page, "/cas/console/factors/reset", "token").to_owned();
     let fields = [("token", &*token), ("user", "CasUser")];
     let answer = admin
@@ -191,8 +191,8 @@ async fn the_console_shows_factors_and_lets_nobody_reset_their_own() {
     reset(node, Who::Socket, "former").await;
     let page = admin.get(&node.router, "/cas/console/factors").await;
     assert!(
-        page.body.contains("1 person has a second factor")
-            && page.body.contains("1 other person in this list"),
+        page.body.contains("1 user has a second factor")
+            && page.body.contains("1 other user in this list"),
         "{}",
         page.body
     );
@@ -225,7 +225,7 @@ async fn a_mistyped_name_gets_no_pass() {
     let page = open_as(&mut admin, &routers, path, CASUSER).await;
     let again = admin.get(&node.router, &format!("{path}&reset=true")).await;
     for page in [&page, &again] {
-        assert!(page.body.contains("Nobody has this name"), "{page:?}");
+        assert!(page.body.contains("No user has this name"), "{page:?}");
         assert!(!page.body.contains("/factors/reset"), "{page:?}");
     }
     // The page of somebody who is there has the same form.
@@ -237,7 +237,7 @@ async fn a_mistyped_name_gets_no_pass() {
     let answer = admin.post(&node.router, place, &fields).await;
     let page = follow(&mut admin, &routers, answer).await;
     assert!(
-        page.body.contains("Nobody has this name") && page.body.contains("done finding"),
+        page.body.contains("No user has this name") && page.body.contains("done finding"),
         "{page:?}"
     );
     assert!(record(node, "casusser").pass.is_none());

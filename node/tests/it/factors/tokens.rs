@@ -104,7 +104,7 @@ async fn a_token_is_given_by_its_number_beside_what_the_person_has() {
     let done = admin.post(&node.router, place, &fields).await;
     let done = follow(&mut admin, &routers, done).await;
     assert!(done.body.contains("casuser has the token"), "{}", done.body);
-    assert!(done.body.contains("hardware token since"), "{}", done.body);
+    assert!(done.body.contains("hardware token added"), "{}", done.body);
 
     let code = shown(node, &token, 0);
     let mut jane = browser();
@@ -194,7 +194,7 @@ async fn a_code_counts_once_for_whoever_has_the_token() {
     );
     let (asked, _) = with_password(&mut browser(), node, "/cas/account", PROFESSOR).await;
     assert!(
-        asked.body.contains("Ask the help desk for a pass"),
+        asked.body.contains("Ask the help desk for a bypass code"),
         "{asked:?}"
     );
 }

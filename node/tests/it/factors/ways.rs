@@ -473,7 +473,7 @@ async fn a_used_recovery_code_leads_to_another_phone() {
     assert!(told.body.contains("Recovery codes left: 0"), "{told:?}");
     let page = jane.get(&node.router, ACCOUNT).await;
     let page = follow(&mut jane, &[&node.router], page).await;
-    assert!(page.body.contains("Apps that show codes"), "{page:?}");
+    assert!(page.body.contains("Authenticator apps"), "{page:?}");
     let later = [("_eventId", "proceed")];
     let answer = answer_login(&mut jane, node, (&login, &told), &later).await;
     assert!(answer.ticket().is_some(), "{answer:?}");

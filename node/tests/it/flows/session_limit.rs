@@ -122,7 +122,7 @@ async fn a_sign_in_too_many_is_refused_until_another_session_ends() {
     let refused = second.sign_in(&cluster.nodes[1].router, PORTAL).await;
     assert_eq!(refused.status, 403, "{refused:?}");
     assert!(
-        refused.body.contains("signed in too often"),
+        refused.body.contains("too many sessions"),
         "{}",
         refused.body
     );

@@ -118,8 +118,8 @@ async fn operators_see_which_application_has_a_wrong_secret() {
     let (path, admin) = ("/cas/console/throttled?all=true", ("casuser", "Mellon"));
     let page = open_as(&mut browser(), &[stage.router(0)], path, admin).await;
     let application = format!("The application <bdi>{}</bdi>", ROBOT.client_id);
-    for part in [&application, "1 wrong client secret", "code of a device"] {
+    for part in [&application, "1 wrong client secret", "a device code"] {
         assert!(page.body.contains(part), "{part}: {}", page.body);
     }
-    assert!(!page.body.contains("no list of users") && !page.body.contains("1 wrong password"));
+    assert!(!page.body.contains("unknown user name") && !page.body.contains("1 wrong password"));
 }

@@ -9,7 +9,7 @@ use super::fields::request;
 use crate::util::sites::{browser, follow, hidden, open_as};
 use crate::util::{Answer, Browser};
 
-const TITLE: &str = "What this application learns";
+const TITLE: &str = "What this application receives";
 const ON: (&str, &str) = ("saml.attribute_notice", "true");
 const CASUSER: (&str, &str) = ("casuser", "Mellon");
 const PERSISTENT: &str = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
@@ -214,11 +214,7 @@ async fn the_page_of_the_account_lists_a_notice_and_forgets_it() {
     let page = stage.visit(&mut jane, &request()).await;
     stage.go_on(&mut jane, &page).await;
     let page = jane.get(router, "/cas/account").await;
-    for part in [
-        "Our &lt;wiki&gt;",
-        "Email address, Groups",
-        "We have told you",
-    ] {
+    for part in ["Our &lt;wiki&gt;", "Email address, Groups", "We showed you"] {
         assert!(page.body.contains(part), "{part}: {}", page.body);
     }
     assert!(!page.body.contains("You have allowed"));
@@ -227,10 +223,10 @@ async fn the_page_of_the_account_lists_a_notice_and_forgets_it() {
     let answer = stage.post(&mut jane, place, &fields).await;
     let page = follow(&mut jane, &[router], answer).await;
     assert!(
-        page.body.contains("we tell you again what"),
+        page.body.contains("we will show you again what"),
         "{}",
         page.body
     );
-    assert!(!page.body.contains("We have told you"));
+    assert!(!page.body.contains("We showed you"));
     assert!(is_notice(&stage.visit(&mut jane, &request()).await));
 }

@@ -26,7 +26,7 @@ async fn a_provider_names_only_the_accounts_of_its_pattern() {
         (json!("evil_casuser@example.edu"), "cannot be used here"),
         (json!("casuser@example.edu\n"), "cannot be used here"),
         (json!("nobody@example.edu"), "no account here"),
-        (json!("former@example.edu"), "disabled or has ended"),
+        (json!("former@example.edu"), "disabled or has expired"),
     ] {
         let claims = json!({ "upn": upn, "sub": "4711", "realm": { "roles": ["staff"] } });
         assert_refused(&stage.sign_in(&mut Browser::new(), A, claims).await, says);
@@ -72,10 +72,10 @@ async fn somebody_without_an_account_gets_no_name_of_another() {
     };
     let stage = Stage::start(1, &[plain, oidc("b", STRANGERS)], options).await;
     for (name, says) in [
-        ("casuser", "has an account here"),
-        ("CasUser", "has an account here"),
-        ("former", "has an account here"),
-        ("casuser@example.edu", "has an account here"),
+        ("casuser", "is already in use"),
+        ("CasUser", "is already in use"),
+        ("former", "is already in use"),
+        ("casuser@example.edu", "is already in use"),
         (" casuser", "cannot be used here"),
         ("b:4711", "cannot be used here"),
     ] {
