@@ -1,5 +1,5 @@
-# Alert rules for Prometheus 2.42 and later. docs/operating/monitoring.md says how to install them, and has a section for
-# each alert: the runbook.
+# Alert rules for Prometheus 2.42 and later. docs/operating/monitoring.md says how to install them, and
+# docs/reference/alerts.md has the runbook of each alert.
 #
 # severity: critical = wake somebody, warning = look at it during the day, info = when there is time.
 #
@@ -96,7 +96,7 @@ groups:
         annotations:
           summary: Prometheus knows no Castor node.
           description: No target has the job that the rules watch, so no other alert can fire.
-          runbook_url: docs/operating/monitoring.md#castortargetsabsent
+          runbook_url: docs/reference/alerts.md#castortargetsabsent
       - alert: CastorDown
         expr: count by (job) (instance:castor_up) unless count by (job) (castor_ready == 1)
         for: 1m
@@ -105,7 +105,7 @@ groups:
         annotations:
           summary: No Castor node takes requests.
           description: "None of the {{ $value }} nodes of {{ $labels.job }} is ready: nobody can sign in."
-          runbook_url: docs/operating/monitoring.md#castordown
+          runbook_url: docs/reference/alerts.md#castordown
       - alert: CastorOneNodeLeft
         expr: count by (job) (castor_ready == 1) == 1 and count by (job) (instance:castor_up) > 1
         for: 5m
@@ -114,7 +114,7 @@ groups:
         annotations:
           summary: Only one Castor node is left.
           description: "One node of {{ $labels.job }} does all the work. If it fails, everybody has to sign in again."
-          runbook_url: docs/operating/monitoring.md#castoronenodeleft
+          runbook_url: docs/reference/alerts.md#castoronenodeleft
       - alert: CastorNodeDown
         expr: |
           (instance:castor_up == 0)
@@ -125,7 +125,7 @@ groups:
         annotations:
           summary: Prometheus does not reach a Castor node.
           description: "{{ or $labels.name $labels.instance }} does not answer."
-          runbook_url: docs/operating/monitoring.md#castornodedown
+          runbook_url: docs/reference/alerts.md#castornodedown
       - alert: CastorNodeNotReady
         expr: |
           (castor_ready == 0 unless on (job, instance) instance:castor_isolated)
@@ -136,7 +136,7 @@ groups:
         annotations:
           summary: A Castor node takes no requests.
           description: "{{ or $labels.name $labels.instance }} runs, but is not ready."
-          runbook_url: docs/operating/monitoring.md#castornodenotready
+          runbook_url: docs/reference/alerts.md#castornodenotready
       - alert: CastorNodeNotWatched
         expr: |
           max by (job) (sum by (job, instance) (castor_cluster_members{state!="dead"}))
@@ -147,7 +147,7 @@ groups:
         annotations:
           summary: Prometheus does not watch all nodes of the cluster.
           description: "{{ $labels.job }} has {{ $value }} nodes, and Prometheus has fewer targets."
-          runbook_url: docs/operating/monitoring.md#castornodenotwatched
+          runbook_url: docs/reference/alerts.md#castornodenotwatched
       - alert: CastorNodeIsolated
         expr: instance:castor_node:info and on (job, instance) instance:castor_isolated
         for: 1m
@@ -164,7 +164,7 @@ groups:
             {{- range query (print "castor_cluster_seed_unreachable" $node " == 1") | sortByLabel "seed" }}
             Seed {{ .Labels.seed }}: {{ .Labels.reason }}.
             {{- end }}
-          runbook_url: docs/operating/monitoring.md#castornodeisolated
+          runbook_url: docs/reference/alerts.md#castornodeisolated
       # One alert for the cluster, because neither end of a broken link is known to be at fault.
       - alert: CastorPeerDead
         expr: job:castor_links_down:max
@@ -178,7 +178,7 @@ groups:
             {{- range query (printf "instance_peer:castor_link_down{job=%q}" $labels.job) | sortByLabel "peer" | sortByLabel "name" }}
             {{ .Labels.name }} does not reach {{ .Labels.peer }}.
             {{- end }}
-          runbook_url: docs/operating/monitoring.md#castorpeerdead
+          runbook_url: docs/reference/alerts.md#castorpeerdead
       # A seed is an address and has no node name. So each missing node, and each peer that is not reached, explains one seed.
       - alert: CastorSeedUnreachable
         expr: |
@@ -202,7 +202,7 @@ groups:
             {{- range query (print $seed " * on (job, instance) group_left (name) castor_node_info") | sortByLabel "name" }}
             From {{ .Labels.name }}: {{ .Labels.reason }}.
             {{- end }}
-          runbook_url: docs/operating/monitoring.md#castorseedunreachable
+          runbook_url: docs/reference/alerts.md#castorseedunreachable
 
   - name: castor-replication
     rules:
@@ -227,7 +227,7 @@ groups:
           description: >-
             {{ if $labels.name }}{{ $labels.name }} has not acknowledged changes for {{ $value | humanizeDuration }}.
             {{- else }}{{ $labels.instance }} has waited for {{ $value }} other nodes for more than 10 s.{{ end }}
-          runbook_url: docs/operating/monitoring.md#castorreplicationbehind
+          runbook_url: docs/reference/alerts.md#castorreplicationbehind
       - alert: CastorDivergence
         expr: |
           (increase(castor_replication_divergence_total[1h]) > 0)
@@ -237,7 +237,7 @@ groups:
         annotations:
           summary: Two Castor nodes had different states of a ticket.
           description: "{{ or $labels.name $labels.instance }} differed from {{ $labels.peer }} for no known reason."
-          runbook_url: docs/operating/monitoring.md#castordivergence
+          runbook_url: docs/reference/alerts.md#castordivergence
       - alert: CastorClaimConflict
         expr: |
           (increase(castor_claim_decided_conflict_total[1h]) > 0)
@@ -247,7 +247,7 @@ groups:
         annotations:
           summary: A ticket may have been valid twice.
           description: "{{ or $labels.name $labels.instance }} has seen two different decisions about one ticket."
-          runbook_url: docs/operating/monitoring.md#castorclaimconflict
+          runbook_url: docs/reference/alerts.md#castorclaimconflict
       - alert: CastorPeerFenced
         expr: |
           (increase(castor_replication_peers_fenced_total[1h]) > 0)
@@ -257,7 +257,7 @@ groups:
         annotations:
           summary: A Castor node sends inconsistent data.
           description: "{{ or $labels.name $labels.instance }} ignores another node until that one restarts."
-          runbook_url: docs/operating/monitoring.md#castorpeerfenced
+          runbook_url: docs/reference/alerts.md#castorpeerfenced
       - alert: CastorFault
         expr: |
           (
@@ -272,7 +272,7 @@ groups:
         annotations:
           summary: A Castor node has repaired a fault of its own.
           description: "A counter of {{ or $labels.name $labels.instance }} that must stay 0 has risen."
-          runbook_url: docs/operating/monitoring.md#castorfault
+          runbook_url: docs/reference/alerts.md#castorfault
       # The host whose clock is wrong differs from all others; each of those differs from one.
       - alert: CastorClockWrong
         expr: |
@@ -284,7 +284,7 @@ groups:
         annotations:
           summary: The clock of a host differs from the others.
           description: "The clock of {{ or $labels.name $labels.instance }} differs by {{ $value }} s or more from that of every other host."
-          runbook_url: docs/operating/monitoring.md#castorclockwrong
+          runbook_url: docs/reference/alerts.md#castorclockwrong
 
   - name: castor-files
     rules:
@@ -297,7 +297,7 @@ groups:
         annotations:
           summary: A certificate of a Castor node expires soon.
           description: "The certificate {{ $labels.cert }} of {{ or $labels.name $labels.instance }} expires in {{ $value | humanizeDuration }}."
-          runbook_url: docs/operating/monitoring.md#castorcertificateexpires
+          runbook_url: docs/reference/alerts.md#castorcertificateexpires
       - alert: CastorCertificateExpires
         expr: |
           (castor_certificate_expiry_timestamp_seconds - time() < 2 * 86400)
@@ -307,7 +307,7 @@ groups:
         annotations:
           summary: A certificate of a Castor node expires soon.
           description: "The certificate {{ $labels.cert }} of {{ or $labels.name $labels.instance }} expires in {{ $value | humanizeDuration }}."
-          runbook_url: docs/operating/monitoring.md#castorcertificateexpires
+          runbook_url: docs/reference/alerts.md#castorcertificateexpires
       - alert: CastorDegraded
         expr: |
           (castor_degraded == 1)
@@ -318,7 +318,7 @@ groups:
         annotations:
           summary: A Castor node leaves out something that has a mistake.
           description: "{{ or $labels.name $labels.instance }} works without a user, an application, a setting or a directory."
-          runbook_url: docs/operating/monitoring.md#castordegraded
+          runbook_url: docs/reference/alerts.md#castordegraded
       - alert: CastorSamlMetadataNotRenewed
         expr: |
           (castor_saml_metadata_failing_sources > 0)
@@ -329,7 +329,7 @@ groups:
         annotations:
           summary: Castor gets no new SAML metadata from a server.
           description: "{{ or $labels.name $labels.instance }} cannot fetch the metadata of a federation or an application, or has to refuse it."
-          runbook_url: docs/operating/monitoring.md#castorsamlmetadatanotrenewed
+          runbook_url: docs/reference/alerts.md#castorsamlmetadatanotrenewed
       # A node fetches it every hour, and after a failure every minute.
       - alert: CastorUpstreamMetadataNotRenewed
         expr: |
@@ -341,7 +341,7 @@ groups:
         annotations:
           summary: Castor gets no new metadata from another provider.
           description: "{{ or $labels.name $labels.instance }} cannot fetch the metadata or the keys of {{ $labels.provider }}, or has to refuse them."
-          runbook_url: docs/operating/monitoring.md#castorupstreammetadatanotrenewed
+          runbook_url: docs/reference/alerts.md#castorupstreammetadatanotrenewed
       - alert: CastorUpstreamCertificateExpires
         expr: min by (job, provider) (castor_upstream_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         labels:
@@ -349,7 +349,7 @@ groups:
         annotations:
           summary: The certificate of another provider expires soon.
           description: "The last certificate of {{ $labels.provider }} expires in {{ $value | humanizeDuration }}."
-          runbook_url: docs/operating/monitoring.md#castorupstreamcertificateexpires
+          runbook_url: docs/reference/alerts.md#castorupstreamcertificateexpires
       - alert: CastorReloadRefused
         expr: |
           (castor_config_reload_success == 0)
@@ -360,7 +360,7 @@ groups:
         annotations:
           summary: A Castor node has refused a changed file.
           description: "{{ or $labels.name $labels.instance }} works with the old content of a file."
-          runbook_url: docs/operating/monitoring.md#castorreloadrefused
+          runbook_url: docs/reference/alerts.md#castorreloadrefused
       - alert: CastorMixedVersions
         expr: count by (job) (count by (job, version, revision) (castor_build_info)) > 1
         for: 2h
@@ -369,7 +369,7 @@ groups:
         annotations:
           summary: The Castor nodes run different releases.
           description: "{{ $labels.job }} runs {{ $value }} releases, for longer than an upgrade takes."
-          runbook_url: docs/operating/monitoring.md#castormixedversions
+          runbook_url: docs/reference/alerts.md#castormixedversions
       - alert: CastorUpgradeOpen
         expr: max by (job) (castor_cluster_upgrade_state{state="open"}) == 1
         for: 7d
@@ -378,7 +378,7 @@ groups:
         annotations:
           summary: An upgrade of the Castor cluster is not finished.
           description: "{{ $labels.job }} can still go back to the previous release, and does not use all of the new one."
-          runbook_url: docs/operating/monitoring.md#castorupgradeopen
+          runbook_url: docs/reference/alerts.md#castorupgradeopen
 
   - name: castor-capacity
     rules:
@@ -390,7 +390,7 @@ groups:
         annotations:
           summary: The Castor cluster has almost as many sessions as it may.
           description: "Tickets of the kind {{ $labels.kind }} in {{ $labels.job }} are at {{ $value | humanizePercentage }} of the limit."
-          runbook_url: docs/operating/monitoring.md#castorsessionsnearlimit
+          runbook_url: docs/reference/alerts.md#castorsessionsnearlimit
       - alert: CastorTicketStoreNearLimit
         expr: max by (job) (castor_ticket_store_bytes / (castor_ticket_store_limit_bytes > 0)) > 0.8
         for: 5m
@@ -399,7 +399,7 @@ groups:
         annotations:
           summary: The tickets of the Castor cluster are near their memory limit.
           description: "The ticket store of {{ $labels.job }} is at {{ $value | humanizePercentage }} of its limit. At 100% logins are refused."
-          runbook_url: docs/operating/monitoring.md#castorticketstorenearlimit
+          runbook_url: docs/reference/alerts.md#castorticketstorenearlimit
       # Six weeks, as `castor capacity` has it. Every node judges the whole cluster once an hour.
       - alert: CastorCapacityRunsOut
         expr: min by (job, figure) (castor_capacity_left_seconds) < 42 * 86400
@@ -409,7 +409,7 @@ groups:
         annotations:
           summary: The Castor cluster reaches a limit within weeks.
           description: "At the present trend, {{ $labels.job }} reaches its limit for {{ $labels.figure }} in {{ $value | humanizeDuration }}."
-          runbook_url: docs/operating/monitoring.md#castorcapacityrunsout
+          runbook_url: docs/reference/alerts.md#castorcapacityrunsout
       # A load that is high and flat has no trend, and so no date.
       - alert: CastorCapacityShort
         expr: max by (job) (castor_capacity_peak_ratio{figure="processor"}) > 0.8
@@ -419,7 +419,7 @@ groups:
         annotations:
           summary: The Castor cluster could hardly carry its peak after a loss.
           description: "After the worst loss, the peak of {{ $labels.job }} would take {{ $value | humanizePercentage }} of the processors."
-          runbook_url: docs/operating/monitoring.md#castorcapacityshort
+          runbook_url: docs/reference/alerts.md#castorcapacityshort
       - alert: CastorOpenFilesNearLimit
         expr: |
           (process_open_fds / process_max_fds > 0.8 and on (job, instance) castor_ready)
@@ -430,7 +430,7 @@ groups:
         annotations:
           summary: A Castor node has almost as many open files as it may.
           description: "{{ or $labels.name $labels.instance }} is at {{ $value | humanizePercentage }} of its limit for files and connections."
-          runbook_url: docs/operating/monitoring.md#castoropenfilesnearlimit
+          runbook_url: docs/reference/alerts.md#castoropenfilesnearlimit
 
   - name: castor-people
     rules:
@@ -445,7 +445,7 @@ groups:
         annotations:
           summary: People see errors of Castor.
           description: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail."
-          runbook_url: docs/operating/monitoring.md#castorerrors
+          runbook_url: docs/reference/alerts.md#castorerrors
       - alert: CastorSlow
         expr: |
           job:castor_http_requests_slow:rate5m / job:castor_http_requests:rate5m > 0.05
@@ -456,7 +456,7 @@ groups:
         annotations:
           summary: People wait for Castor.
           description: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} take longer than 2.5 s."
-          runbook_url: docs/operating/monitoring.md#castorslow
+          runbook_url: docs/reference/alerts.md#castorslow
       - alert: CastorSignInsFail
         expr: sum by (job, handler, outcome) (rate(castor_authn_attempts_total{outcome=~"busy|unavailable"}[5m])) > 0.05
         for: 2m
@@ -465,7 +465,7 @@ groups:
         annotations:
           summary: Castor cannot check passwords.
           description: "Sign-ins to {{ $labels.job }} with {{ $labels.handler }} end with: {{ $labels.outcome }}."
-          runbook_url: docs/operating/monitoring.md#castorsigninsfail
+          runbook_url: docs/reference/alerts.md#castorsigninsfail
       # Anybody can send a wrong answer, so these count only while nobody gets in.
       - alert: CastorUpstreamSignInsFail
         expr: |
@@ -477,7 +477,7 @@ groups:
         annotations:
           summary: People cannot sign in at another provider.
           description: "Sign-ins to {{ $labels.job }} through {{ $labels.provider }} fail, and none has succeeded for 10 minutes."
-          runbook_url: docs/operating/monitoring.md#castorupstreamsigninsfail
+          runbook_url: docs/reference/alerts.md#castorupstreamsigninsfail
       - alert: CastorFactorsFail
         expr: sum by (job) (rate(castor_factors_checks_total{outcome="undecided"}[5m])) > 0.05
         for: 2m
@@ -486,7 +486,7 @@ groups:
         annotations:
           summary: Castor cannot check second factors.
           description: "People who need a second factor cannot sign in to {{ $labels.job }}."
-          runbook_url: docs/operating/monitoring.md#castorfactorsfail
+          runbook_url: docs/reference/alerts.md#castorfactorsfail
       # Nodes that have just started do not vote for a minute.
       - alert: CastorFactorChangesFail
         expr: sum by (job) (rate(castor_factors_changes_total{outcome="no_quorum"}[5m])) > 0
@@ -496,7 +496,7 @@ groups:
         annotations:
           summary: Changes of second factors do not reach most of the nodes that decide.
           description: "In {{ $labels.job }}, people cannot change their second factors, and the help desk cannot reset them."
-          runbook_url: docs/operating/monitoring.md#castorfactorchangesfail
+          runbook_url: docs/reference/alerts.md#castorfactorchangesfail
       - alert: CastorFactorsWithoutQuorum
         expr: |
           (increase(castor_factor_without_quorum_total[1h]) > 0)
@@ -506,7 +506,7 @@ groups:
         annotations:
           summary: A Castor node has accepted second factors without the MFA quorum.
           description: "{{ or $labels.name $labels.instance }} has accepted codes or passkeys without the MFA quorum in the last hour."
-          runbook_url: docs/operating/monitoring.md#castorfactorswithoutquorum
+          runbook_url: docs/reference/alerts.md#castorfactorswithoutquorum
       - alert: CastorLogLost
         expr: |
           (rate(castor_log_dropped_total[5m]) > 0)
@@ -516,7 +516,7 @@ groups:
         annotations:
           summary: A Castor node drops log lines.
           description: "{{ or $labels.name $labels.instance }} drops log lines, because its output is not read fast enough."
-          runbook_url: docs/operating/monitoring.md#castorloglost
+          runbook_url: docs/reference/alerts.md#castorloglost
       - alert: CastorAuditLost
         expr: |
           (rate(castor_audit_dropped_total[5m]) > 0)
@@ -526,7 +526,7 @@ groups:
         annotations:
           summary: A Castor node loses audit events.
           description: "{{ or $labels.name $labels.instance }} cannot write {{ $value }} events a second."
-          runbook_url: docs/operating/monitoring.md#castorauditlost
+          runbook_url: docs/reference/alerts.md#castorauditlost
       - alert: CastorMailFails
         expr: sum by (job) (increase(castor_mail_notices_total{outcome=~"failed|dropped"}[1h])) > 0
         labels:
@@ -534,4 +534,4 @@ groups:
         annotations:
           summary: The mail server takes no mail of Castor.
           description: "People of {{ $labels.job }} are not told what happens to their second factors."
-          runbook_url: docs/operating/monitoring.md#castormailfails
+          runbook_url: docs/reference/alerts.md#castormailfails

@@ -61,7 +61,7 @@ tests:
             exp_annotations:
               summary: Prometheus does not reach a Castor node.
               description: c does not answer.
-              runbook_url: docs/operating/monitoring.md#castornodedown
+              runbook_url: docs/reference/alerts.md#castornodedown
 
   - name: two nodes of three are gone, then the last one stops taking requests
     interval: 1m

@@ -43,7 +43,7 @@ tests:
             exp_annotations:
               summary: A Castor node reaches no other node.
               description: "cas3 is isolated. It does not reach cas1. It does not reach cas2."
-              runbook_url: docs/operating/monitoring.md#castornodeisolated
+              runbook_url: docs/reference/alerts.md#castornodeisolated
 
   - name: a node restarts while it is cut off, and does not become ready
     interval: 1m
@@ -97,7 +97,7 @@ tests:
             exp_annotations:
               summary: A Castor node reaches no other node.
               description: "cas4 is isolated. Seed 10.0.0.1:8445: silent. Seed 10.0.0.2:8445: refused."
-              runbook_url: docs/operating/monitoring.md#castornodeisolated
+              runbook_url: docs/reference/alerts.md#castornodeisolated
 
   - name: the only target reaches none of its seeds
     interval: 1m
@@ -147,7 +147,7 @@ tests:
             exp_annotations:
               summary: Castor nodes do not reach each other.
               description: "Links between nodes of castor are down. cas1 does not reach cas3. cas3 does not reach cas1."
-              runbook_url: docs/operating/monitoring.md#castorpeerdead
+              runbook_url: docs/reference/alerts.md#castorpeerdead
 
   - name: four nodes split into two halves
     interval: 1m
@@ -215,7 +215,7 @@ tests:
             exp_annotations:
               summary: Castor nodes do not reach each other.
               description: "Links between nodes of castor are down. cas1 does not reach cas4. cas4 does not reach cas1."
-              runbook_url: docs/operating/monitoring.md#castorpeerdead
+              runbook_url: docs/reference/alerts.md#castorpeerdead
 
   - name: a node dies, and another one has restarted since
     interval: 1m
@@ -247,7 +247,7 @@ tests:
             exp_annotations:
               summary: Prometheus does not reach a Castor node.
               description: "cas3 does not answer."
-              runbook_url: docs/operating/monitoring.md#castornodedown
+              runbook_url: docs/reference/alerts.md#castornodedown
 
   - name: a node is dead, and Prometheus has never seen its name
     interval: 1m
@@ -273,7 +273,7 @@ tests:
             exp_annotations:
               summary: Prometheus does not reach a Castor node.
               description: "10.0.0.3:8444 does not answer."
-              runbook_url: docs/operating/monitoring.md#castornodedown
+              runbook_url: docs/reference/alerts.md#castornodedown
 
   - name: a node is dead, and its target is gone
     interval: 1m
@@ -298,7 +298,7 @@ tests:
             exp_annotations:
               summary: Castor nodes do not reach each other.
               description: "Links between nodes of castor are down. cas1 does not reach cas3. cas2 does not reach cas3."
-              runbook_url: docs/operating/monitoring.md#castorpeerdead
+              runbook_url: docs/reference/alerts.md#castorpeerdead
 
   - name: the last survivor is not blamed
     interval: 1m
@@ -389,7 +389,7 @@ tests:
             exp_annotations:
               summary: A seed of the Castor cluster does not answer.
               description: "Nodes of castor have not reached the seed 10.0.0.9:8445 since they started. From cas1: silent. From cas2: unresolved."
-              runbook_url: docs/operating/monitoring.md#castorseedunreachable
+              runbook_url: docs/reference/alerts.md#castorseedunreachable
 
   - name: a reachable node does not acknowledge
     interval: 1m
@@ -422,7 +422,7 @@ tests:
             exp_annotations:
               summary: A Castor node is behind with replication.
               description: "cas3 has not acknowledged changes for 3m 0s."
-              runbook_url: docs/operating/monitoring.md#castorreplicationbehind
+              runbook_url: docs/reference/alerts.md#castorreplicationbehind
 
   - name: another node takes over an address
     interval: 1m

@@ -189,7 +189,7 @@ tests:
             exp_annotations:
               summary: A Castor node has accepted second factors without the MFA quorum.
               description: "cas1 has accepted codes or passkeys without the MFA quorum in the last hour."
-              runbook_url: docs/operating/monitoring.md#castorfactorswithoutquorum
+              runbook_url: docs/reference/alerts.md#castorfactorswithoutquorum
 
   - name: the log of a node is not read for a while
     interval: 1m
@@ -231,4 +231,4 @@ tests:
             exp_annotations:
               summary: The tickets of the Castor cluster are near their memory limit.
               description: "The ticket store of castor is at 85% of its limit. At 100% logins are refused."
-              runbook_url: docs/operating/monitoring.md#castorticketstorenearlimit
+              runbook_url: docs/reference/alerts.md#castorticketstorenearlimit

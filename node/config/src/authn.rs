@@ -13,15 +13,15 @@ section! {
     /// User authentication.
     pub struct Authn("authn") {
         /// LDAP directories, one `[[authn.ldap]]` table each. Castor searches the users file first,
-        /// then the directories in this order. See [Directories](../operating/directory.md) for the
+        /// then the directories in this order. See [Directories](authentication.md#ldap-settings) for the
         /// settings of a table.
         ldap: Directories = "", Reload;
         /// Additional attribute sources (databases, files and directories), one
-        /// `[[authn.attributes]]` table each. See [Attributes](../operating/attributes.md) for the
+        /// `[[authn.attributes]]` table each. See [Attributes](authentication.md#attribute-source-settings) for the
         /// settings of a table.
         attributes: AttributeSources = "", Reload;
         /// External identity providers (IdPs) for delegated authentication, one
-        /// `[[authn.upstream]]` table each. See [External IdPs](../operating/upstream.md) for the
+        /// `[[authn.upstream]]` table each. See [External IdPs](authentication.md#external-idp-settings) for the
         /// settings of a table.
         upstream: Upstreams = "", Reload;
         /// Whether the login page shows the password form next to the external IdPs in
@@ -71,7 +71,7 @@ section! {
 }
 
 section! {
-    /// [Rate limits](../operating/throttling.md) for failed logins (brute-force protection),
+    /// [Rate limits](../operating/sessions.md#rate-limits-and-brute-force-protection) for failed logins (brute-force protection),
     /// counted across the cluster. After too many failures, Castor temporarily rejects logins with
     /// status 423 without checking the password. These settings must be the same on every node.
     pub struct AuthnThrottle("authn.throttle") {

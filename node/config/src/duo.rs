@@ -7,7 +7,7 @@ use super::types::{DuoFailureMode, HostPort, PublicUrl};
 use super::value::{Mismatch, Secret, Value, from_string};
 
 section! {
-    /// MFA with [Duo](../operating/duo.md). Use the same settings in every node's configuration
+    /// MFA with [Duo](../operating/factors.md#duo). Use the same settings in every node's configuration
     /// file.
     pub struct FactorsDuo("factors.duo") {
         /// "API hostname" of the application in the Duo Admin Panel. If unset, Duo is disabled.

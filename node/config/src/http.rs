@@ -15,7 +15,7 @@ section! {
         /// Second listen address for the same requests, intended for nginx. It is open only while
         /// the node is ready and can reach a majority of the cluster. List it first in nginx, and
         /// `http.listen` as `backup`, so that an isolated node is only [the last
-        /// resort](../operating/nginx.md#why-it-is-so).
+        /// resort](../operating/reverse-proxy.md#how-failover-works).
         primary_listen: Option<Listen> = "", Restart;
         /// Path prefix of the CAS endpoints, and path of the cookies. With `/`, browsers send the
         /// session cookie to every application on the same host, so Castor needs its own host name.

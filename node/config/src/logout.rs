@@ -13,7 +13,7 @@ section! {
         /// Whether users must confirm a logout.
         confirm: bool = "false", Shared;
         /// Whether Castor notifies the visited services when a session ends ([single
-        /// logout](../operating/single-logout.md), SLO).
+        /// logout](../operating/sessions.md#single-logout), SLO).
         tell_applications: bool = "true", Shared;
         /// Number of retries for a failed logout request. The delays are 1, 5, 25 and 125 seconds.
         retries: u8 = "3" in "0"..="4", Shared;

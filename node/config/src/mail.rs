@@ -12,7 +12,7 @@ use super::value::{Mismatch, Value, from_string};
 use castor_url::Url;
 
 section! {
-    /// Email that [notifies users](../operating/factors.md#what-people-are-told) of events that
+    /// Email that [notifies users](../operating/factors.md#email-notifications) of events that
     /// concern their second factors.
     pub struct Mail("mail") {
         // What decides where the password goes is not shared. An administrator of the console, who cannot read the files of

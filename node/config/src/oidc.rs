@@ -27,7 +27,7 @@ section! {
         /// if users can edit their address in the directory.
         email_verified: bool = "true", Shared;
         /// Whether users are asked once for [consent to release
-        /// claims](../operating/openid-connect.md#what-people-are-asked) to a client. A service
+        /// claims](../operating/openid-connect.md#consent) to a client. A service
         /// definition with `bypassApprovalPrompt` skips the consent page.
         ask_consent: bool = "true", Shared;
     }

@@ -73,14 +73,14 @@ fn linked(text: &str, show: impl Fn(&str, &str) -> String) -> String {
 pub fn as_markdown() -> String {
     let mut out = String::from(
         "# Configuration\n\nCastor reads one TOML file, `/etc/castor/castor.toml` unless `--config` names another \
-         one.\n\n- An environment variable overrides a key of the file: `CASTOR_HTTP__TLS__KEY` sets `http.tls.key`.\n  \
+         one.\n\n- An environment variable overrides the file: `CASTOR_HTTP__TLS__KEY` sets `http.tls.key`.\n  \
          Castor ignores variables without `__`.\n- `--set http.tls.key=value` overrides both.\n- In a variable and \
          in `--set`, commas separate the items of a list. An item with a comma needs quotes:\n  `--set 'console.admins=[\"memberOf=cn=staff,dc=example\"]'`.\n- Relative paths in the file start at the folder of the \
-         file.\n- Castor refuses unknown keys.\n- A secret can stand in a file of its own: add `_file` to the key \
+         file.\n- Castor refuses unknown settings.\n- A secret can be in a separate file: add `_file` to the name of the setting \
          and name the file (`ops.token_file`).\n\n`castor config check` finds mistakes without starting a node. \
-         `castor config show` lists the values in\nforce and where each comes from. A changed key marked *reload* \
+         `castor config show` lists the effective\nvalues and their sources. A setting marked *reload* \
          takes effect when you save the file, or on\nSIGHUP; one marked *restart* needs a restart of the node. One marked *shared* can also be\n\
-         [set once for the whole cluster](../operating/settings.md).\n\n\
+         [set once for the whole cluster](../operating/cluster.md#cluster-wide-settings).\n\n\
          `castor config reference --markdown` prints this page.\n",
     );
     for section in sections() {

@@ -14,14 +14,14 @@ section! {
         entity_id: Option<String> = "", Shared;
         /// Scopes to publish in the metadata: the domains allowed after the `@` in scoped
         /// attributes. Castor appends the first one to the attributes that it [computes for
-        /// federations](../operating/federation-attributes.md#attributes-that-castor-computes).
+        /// federations](../operating/federation.md#computed-attributes).
         scopes: Vec<String> = "", Shared;
         /// Whether well-known attributes are released under their OID names, such as
         /// `urn:oid:0.9.2342.19200300.100.1.3` for `mail`. SPs migrated from a Shibboleth IdP
         /// expect these names.
         oid_names: bool = "false", Shared;
         /// Whether users are [shown once which attributes an SP
-        /// receives](../operating/saml.md#tell-people-what-an-application-learns). `consentPolicy`
+        /// receives](../operating/saml.md#attribute-release-notice). `consentPolicy`
         /// in a service definition takes precedence.
         attribute_notice: bool = "false", Shared;
         /// Attribute values for federations, added to those from the directory: `NAME=VALUE` for

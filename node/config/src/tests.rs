@@ -329,7 +329,7 @@ fn a_secret_comes_from_its_file_and_is_never_shown() {
 #[test]
 fn every_default_of_the_reference_is_a_value_that_is_accepted() {
     let file = reference::as_toml();
-    assert!(file.contains("Directories (docs/operating/directory.md)") && !file.contains("]("));
+    assert!(file.contains("(docs/reference/authentication.md)") && !file.contains("]("));
     let uncommented: String = file
         .lines()
         .filter_map(|line| match line.strip_prefix('#') {

@@ -53,7 +53,7 @@ section! {
 }
 
 section! {
-    /// Help links on the pages that report a problem with an [account](../operating/accounts.md).
+    /// Help links on the pages that report a problem with an [account](../operating/directory.md#expired-locked-and-disabled-accounts).
     pub struct WebHelp("web.help") {
         /// Link for users whose password is forgotten, has expired, expires soon or must be
         /// changed. It also appears on the login page.

@@ -199,7 +199,7 @@ fn every_key_that_a_page_names_exists() {
         .collect();
     assert!(sections.len() > 10, "{sections:?}");
     // The keys within the table of a provider have their own page.
-    let of_providers = first_cells(&read("docs/operating/upstream.md"));
+    let of_providers = first_cells(&read("docs/reference/authentication.md"));
     let exists = |name: &str| {
         let in_file = name.strip_suffix("_file").unwrap_or(name);
         let mut all = keys.iter().chain(&of_providers);

@@ -24,7 +24,7 @@ pub(crate) fn haproxy(demo: &Demo) -> (Program, String) {
 
 /// The same with a changed configuration.
 pub(crate) fn haproxy_with(demo: &Demo, change: impl Fn(&str) -> String) -> (Program, String) {
-    let page = include_str!("../../../docs/operating/haproxy.md");
+    let page = include_str!("../../../docs/reference/proxies.md");
     let text = page.split("```haproxy\n").nth(1).expect("a configuration");
     let text = text.split("```").next().expect("its end");
     let [port] = free_ports();

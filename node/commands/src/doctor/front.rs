@@ -176,7 +176,7 @@ pub(super) fn last_resort(arrived: &Arrived, has_peers: bool) -> Outcome {
             format!(
                 "The proxy would send users to {node} while it is cut off from the other nodes."
             ),
-            "For nginx, set `http.primary_listen` on all nodes and take the configuration from docs/operating/nginx.md. Let \
+            "For nginx, set `http.primary_listen` on all nodes and take the configuration from docs/operating/reverse-proxy.md#nginx. Let \
              other load balancers check `/actuator/health/primary` below `http.prefix`, with a fallback pool.",
         ),
     };

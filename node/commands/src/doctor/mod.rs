@@ -38,7 +38,7 @@ const NODE_TIME: Duration = Duration::from_secs(5);
 #[command(
     after_help = "Examples:\n  castor doctor\n  castor doctor --json --accept upgrade-open\n\n\
     Run it on a node, as root or as the user that Castor runs as. It changes nothing. Each \
-    finding has a code, a remedy, and a section in docs/operating/doctor.md.\n\nExit codes: 0 no \
+    finding has a code, a remedy, and a section in docs/reference/doctor.md.\n\nExit codes: 0 no \
     findings, 1 the node could not be queried, 2 usage error, 3 there are findings."
 )]
 pub(super) struct DoctorArgs {

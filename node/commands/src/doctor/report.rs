@@ -9,7 +9,7 @@ use castor_api::upstream::UpstreamState;
 use castor_config::words::count_of;
 
 /// The page with a section for each code.
-pub(super) const PAGE: &str = "docs/operating/doctor.md";
+pub(super) const PAGE: &str = "docs/reference/doctor.md";
 
 /// Every finding that there is. A code never changes its meaning, because people accept findings by it.
 pub(super) const CODES: [&str; 46] = [
@@ -190,7 +190,7 @@ mod tests {
     fn what_is_bad_comes_first_and_an_accepted_finding_does_not_count() {
         assert_eq!(
             report(&[]).as_text(),
-            "asked cas1: 1 finding\n\nno-link\n  a has\\nno link\n  mend it\n  docs/operating/doctor.md#no-link\n\n\
+            "asked cas1: 1 finding\n\nno-link\n  a has\\nno link\n  mend it\n  docs/reference/doctor.md#no-link\n\n\
              not tested:\n  clocks: one node\n\ngood: nodes\n"
         );
         assert!(!report(&["clock-offset"]).is_clean());

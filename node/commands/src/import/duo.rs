@@ -100,7 +100,7 @@ pub(super) fn found(
             keys.clear();
         }
         first.apply(RULES);
-        let why = "has no counterpart: see docs/operating/duo.md";
+        let why = "has no counterpart: see docs/operating/factors.md#duo";
         first.report((missing.clone(), why), outcomes);
     }
     for other in groups {

@@ -255,7 +255,7 @@ pub(super) const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.authn.mfa.duo.*",
-        What::Missing("see docs/operating/duo.md"),
+        What::Missing("see docs/operating/factors.md#duo"),
     ),
     (
         "cas.authn.mfa.core.global-failure-mode",

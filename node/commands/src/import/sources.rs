@@ -133,9 +133,9 @@ impl Repository {
                 Part::Yours("copy this file out of the program, and name it in file".to_owned())
             }
             (Kind::Json, "location") => keep(&mut self.fields, "file"),
-            (Kind::Jdbc | Kind::Json, _) => {
-                Part::Yours("has no counterpart: see docs/operating/attributes.md".to_owned())
-            }
+            (Kind::Jdbc | Kind::Json, _) => Part::Yours(
+                "has no counterpart: see docs/operating/users.md#attribute-sources".to_owned(),
+            ),
         }
     }
 

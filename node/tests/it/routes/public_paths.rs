@@ -1,4 +1,4 @@
-//! Generates the table of public paths in `docs/operating/exposing.md` from the router of a node.
+//! Generates the table of public paths in `docs/reference/proxies.md` from the router of a node.
 //!
 //! Operators block every path that the table lacks. A new route therefore fails this test until it has a row in
 //! [`GROUPS`] and the page is current. `CASTOR_BLESS=1` writes the page.
@@ -10,7 +10,7 @@ use axum::Router;
 
 use crate::util::Cluster;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/exposing.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/proxies.md");
 const HEAD: &str = "| paths | used by | open to |\n|---|---|---|\n";
 
 /// A row of the table.
@@ -36,12 +36,12 @@ const GROUPS: [PathGroup; 13] = [
     },
     PathGroup {
         patterns: &["/cas/login/*", "/cas/clientredirect", "/cas/sp/*"],
-        used_by: "browsers and [external IdPs](upstream.md)",
+        used_by: "browsers and [external IdPs](../operating/upstream.md)",
         open_to: "all users, and the IdPs",
     },
     PathGroup {
         patterns: &["/cas/duo"],
-        used_by: "browsers that return from [Duo](duo.md)",
+        used_by: "browsers that return from [Duo](../operating/factors.md#duo)",
         open_to: "all users",
     },
     PathGroup {
@@ -57,17 +57,17 @@ const GROUPS: [PathGroup; 13] = [
     },
     PathGroup {
         patterns: &["/cas/idp/*"],
-        used_by: "browsers, [SAML services](saml.md) and ECP clients",
+        used_by: "browsers, [SAML services](../operating/saml.md) and ECP clients",
         open_to: "all users, the services and their federations",
     },
     PathGroup {
         patterns: &["/idp/*"],
-        used_by: "the same, for services that knew a [Shibboleth IdP](shibboleth.md)",
+        used_by: "the same, for services that knew a [Shibboleth IdP](../operating/shibboleth.md)",
         open_to: "the same",
     },
     PathGroup {
         patterns: &["/cas/oidc/*"],
-        used_by: "browsers, [OIDC clients](openid-connect.md) and devices",
+        used_by: "browsers, [OIDC clients](../operating/openid-connect.md) and devices",
         open_to: "all users, and the clients' servers",
     },
     PathGroup {
@@ -82,7 +82,7 @@ const GROUPS: [PathGroup; 13] = [
     },
     PathGroup {
         patterns: &["/cas/console*"],
-        used_by: "operators and the help desk, in the [console](console.md)",
+        used_by: "operators and the help desk, in the [console](../operating/console.md)",
         open_to: "the networks in `console.allow`",
     },
     PathGroup {

@@ -1,4 +1,4 @@
-// Added by the system tests to the settings of docs/operating/clients.md: the portal, its callback, and an application
+// Added by the system tests to the settings of docs/reference/cas-clients.md: the portal, its callback, and an application
 // that the portal asks in a person's name.
 //
 // Environment: APP_PORTAL and APP_BACK_END (ports), APP_CALLBACK (port of the callback), APP_CERTIFICATE and APP_KEY.

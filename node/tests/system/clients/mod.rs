@@ -1,6 +1,6 @@
 //! CAS clients of other projects, unchanged from their registries, with three nodes behind nginx.
 //!
-//! Each file tests one client, or two that share a process. With the settings in docs/operating/clients.md, an
+//! Each file tests one client, or two that share a process. With the settings in the manual, an
 //! application must sign people in, get their attributes, and accept the logout request.
 
 mod authen_cas_client;

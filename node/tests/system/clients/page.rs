@@ -1,4 +1,4 @@
-//! Reads the examples in docs/operating/clients.md and applications.md, so that the tests can run them.
+//! Reads the examples in docs/operating/applications.md and docs/reference/cas-clients.md for the tests to run.
 //!
 //! A test runs exactly what the manual prints, with its own addresses in place of the examples. It fails if an example
 //! address is left over.
@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::support::demo::Demo;
 use crate::support::program::client_file;
 
-const CLIENTS: &str = include_str!("../../../../docs/operating/clients.md");
+const CLIENTS: &str = include_str!("../../../../docs/reference/cas-clients.md");
 const APPLICATIONS: &str = include_str!("../../../../docs/operating/applications.md");
 
 /// The code blocks in one language in the section of a client, in order. Fails unless there are exactly `N`.
@@ -28,7 +28,7 @@ pub(crate) fn printed<'a>(client: &str, text: &'a str) -> &'a str {
 }
 
 fn section(client: &str) -> &'static str {
-    let found = sections(CLIENTS).find(|(title, _)| *title == client);
+    let found = sections().find(|(title, _)| *title == client);
     found.unwrap_or_else(|| panic!("no section {client:?}")).1
 }
 
@@ -57,9 +57,10 @@ pub(crate) fn write_definition(folder: &Path, origin: &str) {
     fs::write(folder.join("Wiki-1001.json"), definition).expect("a definition");
 }
 
-/// Title and text of each section.
-fn sections(page: &str) -> impl Iterator<Item = (&str, &str)> {
-    let parts = page.split("\n## ").skip(1);
+/// Title and text of each section of both pages.
+fn sections() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let pages = [APPLICATIONS, CLIENTS].into_iter();
+    let parts = pages.flat_map(|page| page.split("\n## ").skip(1));
     parts.filter_map(|part| part.split_once('\n'))
 }
 
@@ -85,7 +86,7 @@ fn the_page_installs_what_the_tests_run() {
         read("package.json"),
         read("java/pom.xml"),
     );
-    for (title, text) in sections(CLIENTS) {
+    for (title, text) in sections() {
         for command in code(text, "sh") {
             let mut words = command.split_whitespace();
             let program = words.next().unwrap_or_default();

@@ -1,6 +1,6 @@
 <?php
 // One page whose people sign in with phpCAS; served by `php -S` in the system tests. They put the settings of
-// docs/operating/clients.md in place of the words between @, and what an application does that others call.
+// docs/operating/applications.md in place of the words between @, and what an application does that others call.
 @SETTINGS@
 @PROXIES@
 header('Content-Type: application/json');

@@ -27,6 +27,7 @@ failed() {
 trap '[ $? = 0 ] || failed' EXIT
 
 # run PAGE: runs every line of the blocks that name no language, and copies what `setup write` says.
+# Examples that this walk must not run are in `sh` blocks.
 run() {
   local command from commands
   mapfile -t commands < <(awk '/^```/ { inside = !inside; shown = inside && $0 == "```"; next } shown' "$docs/$1")

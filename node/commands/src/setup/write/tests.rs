@@ -307,10 +307,10 @@ fn a_node_gets_no_key_that_has_its_default() {
     assert!(seen > 8, "{text}");
 }
 
-/// The page about two sites has a plan that gives each node its zone and both proxies.
+/// The section about two sites has a plan that gives each node its zone and both proxies.
 #[test]
 fn the_documented_plan_for_two_sites_is_one() {
-    let page = include_str!("../../../../../docs/operating/topologies.md");
+    let page = include_str!("../../../../../docs/concepts/availability.md");
     let plan = Setup::new().plan(shown(page, "```toml\n"));
     let shown = |name: &str| {
         let (name, address) = plan
@@ -338,7 +338,7 @@ fn the_documented_configurations_are_these() {
     let node = configuration(&plan, name, *address).render().unwrap();
     let cluster = include_str!("../../../../../docs/operating/cluster.md");
     assert_eq!(shown(cluster, "```toml\n"), node);
-    let page = include_str!("../../../../../docs/operating/nginx.md");
+    let page = include_str!("../../../../../docs/reference/proxies.md");
     assert_eq!(shown(page, "```nginx\n"), nginx(&plan).render().unwrap());
     let first = include_str!("../../../../../docs/operating/first-cluster.md");
     assert_eq!(shown(first, "```toml\n"), EXAMPLE);

@@ -1,4 +1,4 @@
-"""Settings of a Django project; the system tests add those of docs/operating/clients.md."""
+"""Settings of a Django project; the system tests add those of docs/operating/applications.md."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""One page that needs a person; the system tests add those of docs/operating/clients.md."""
+"""One page that needs a person; the system tests add those of docs/operating/applications.md."""
 
 from django.contrib.auth.decorators import login_required
 from django.http import JsonResponse
