@@ -222,13 +222,22 @@ bench-growth: ## what the same load costs clusters of 1, 3, 5 and 9 nodes on thi
 	$(RELEASE)
 	$(TARGET)/release/castor-loadtest bench growth --castor $(TARGET)/release/castor --folder $(TARGET)/growth --json $(TARGET)/growth.json --html $(TARGET)/growth.html
 
+.PHONY: book
+book: ## the manual as a searchable book, in target/book
+	@.ci/book
+
+.PHONY: screenshots
+screenshots: install-tools ## takes the manual's pictures of the login page and the console again
+	$(CARGO) build --locked --package castor-node $(AS_TESTED)
+	@.ci/alone .ci/screenshots $(TARGET)/debug/castor
+
 .PHONY: package
-package: ## archive, .deb, .rpm and container image of a plain build, in target/package
+package: book ## archive, .deb, .rpm and container image of a plain build, in target/package
 	$(RELEASE)
-	@.ci/build-packages $(TARGET)/release
+	@BOOK=$(TARGET)/book .ci/build-packages $(TARGET)/release
 
 .PHONY: package-profiled
-package-profiled: ## the same for a release, built by a profile of itself under load: faster, and takes three quarters of an hour
+package-profiled: book ## the same for a release, built by a profile of itself under load: faster, and takes three quarters of an hour
 	@.ci/install-tools profiled
 	CASTOR_REVISION=$(REVISION) CARGO="$(CARGO)" .ci/portable .ci/profiled
-	@.ci/build-packages $(TARGET)/profiled/release
+	@BOOK=$(TARGET)/book .ci/build-packages $(TARGET)/profiled/release
