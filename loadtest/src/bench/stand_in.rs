@@ -179,12 +179,22 @@ async fn answers_at(port: u16) -> anyhow::Result<()> {
 /// `text` with the nodes' addresses replaced by `ports`, and the front door's port by `front`.
 fn readdressed(text: &str, cluster: &Cluster, ports: &[u16], front: u16) -> anyhow::Result<String> {
     let mut all = true;
-    let mut text = text.to_owned();
-    for (node, port) in cluster.nodes.iter().zip(ports) {
-        let old = format!("server {} ", Origin::of(&node.url)?.authority());
-        all &= text.contains(&old);
-        text = text.replace(&old, &format!("server 127.0.0.1:{port} "));
+    for node in &cluster.nodes {
+        all &= text.contains(&format!("server {} ", Origin::of(&node.url)?.authority()));
     }
+    // Every upstream address changes, since nginx also knows each node by its primary port.
+    let mut ports = ports.iter().cycle();
+    let readdress = |line: &str| {
+        let words = line.trim_start().strip_prefix("server ");
+        let address = words.and_then(|words| words.split([' ', ';']).next());
+        match address.filter(|address| address.contains(':')) {
+            Some(old) => ports
+                .next()
+                .map(|port| line.replacen(old, &format!("127.0.0.1:{port}"), 1)),
+            None => Some(line.to_owned()),
+        }
+    };
+    let text: String = text.split_inclusive('\n').filter_map(readdress).collect();
     let front_port = Origin::of(&cluster.front)?.port();
     let old = format!(":{front_port} ssl");
     if !all || !text.contains(&old) {
@@ -205,10 +215,10 @@ mod tests {
             {"name":"b","url":"http://127.0.0.1:82/cas","ops_url":"http://127.0.0.1:2"}]}"#,
         )
         .unwrap();
-        let text = "server 127.0.0.1:81 a;\nserver 127.0.0.1:82 a;\nserver 127.0.0.1:81 backup;\nlisten 127.0.0.1:8443 ssl;\n";
+        let text = "server 127.0.0.1:91 a;\nserver 127.0.0.1:92 a;\nserver 127.0.0.1:81 backup;\nserver 127.0.0.1:82 backup;\nserver {\nlisten 127.0.0.1:8443 ssl;\n";
         assert_eq!(
             readdressed(text, &cluster, &[1, 2], 3).unwrap(),
-            "server 127.0.0.1:1 a;\nserver 127.0.0.1:2 a;\nserver 127.0.0.1:1 backup;\nlisten 127.0.0.1:3 ssl;\n"
+            "server 127.0.0.1:1 a;\nserver 127.0.0.1:2 a;\nserver 127.0.0.1:1 backup;\nserver 127.0.0.1:2 backup;\nserver {\nlisten 127.0.0.1:3 ssl;\n"
         );
         assert!(readdressed("nothing", &cluster, &[1, 2], 3).is_err());
     }
