@@ -3,6 +3,7 @@
 //! A source that does not answer is no source that says no. So there are three answers, and whoever asks decides what
 //! "not now" means for them.
 
+use castor_config::boxed;
 use castor_proto::ticket::Principal;
 
 use super::attributes::IncompleteSource;
@@ -94,6 +95,7 @@ pub enum AccountState {
 impl Chain {
     /// Whether the account with this name, as sessions have it, may sign in now without a password. An expired password and a
     /// lock after wrong ones do not count: both are about passwords.
+    #[boxed]
     pub async fn admit(&self, username: &str) -> Admission {
         match self.find(username).await {
             Ok(found) => self
@@ -106,6 +108,7 @@ impl Chain {
 
     /// The same for the person who had this name when their id was stored, whatever they are called now. Whoever has the name
     /// instead is [`Rejection::UnknownUser`].
+    #[boxed]
     pub async fn admit_owner(&self, username: &str, id: &str) -> Admission {
         let is_owner = |found: &Admitted| found.details.identity.is_that_of(id);
         let mut admission = self.admit(username).await;
@@ -144,6 +147,7 @@ impl Chain {
 
     /// Looks up the account with which a user logged in at `handler`. It has the attributes of that handler only; see
     /// [`Self::add_attributes`].
+    #[boxed]
     pub async fn check_account(&self, username: &str, handler: &str) -> AccountState {
         let handlers = self.handlers.load();
         let found = match handlers.iter().find(|one| one.name() == handler) {
@@ -183,6 +187,7 @@ impl Chain {
     }
 
     /// Adds the attributes of the further sources; `None` if a required one does not answer.
+    #[boxed]
     pub async fn add_attributes(&self, mut account: Admitted) -> Option<Admitted> {
         account.without = self
             .sources
@@ -192,6 +197,7 @@ impl Chain {
     }
 
     /// Whether an account has this name in any spelling, even one that cannot sign in; `None` if a source cannot tell.
+    #[boxed]
     pub async fn has_name(&self, username: &str) -> Option<bool> {
         for handler in self.handlers.load().iter() {
             if !handler.finds_names() {
@@ -210,6 +216,7 @@ impl Chain {
     }
 
     /// What tells the user with this name from others. The name is that of a session.
+    #[boxed]
     pub async fn identify(&self, username: &str) -> Identity {
         if let Some(known) = self.identities.get(username).await {
             return known;
@@ -223,6 +230,7 @@ impl Chain {
     }
 
     /// The same without what is remembered since the last sign-in.
+    #[boxed]
     pub async fn identify_now(&self, username: &str) -> Identity {
         match self.find(username).await {
             Ok(found) => found.details.identity,
@@ -234,6 +242,7 @@ impl Chain {
 
     /// The user with this name, and the name of the handler. Where a silent source must not look like an unknown user, use
     /// [`Chain::admit`].
+    #[boxed]
     pub async fn look_up(&self, username: &str) -> Option<(Principal, &'static str)> {
         let mut found = self.find(username).await.ok()?;
         // The log has the sources that do not answer.

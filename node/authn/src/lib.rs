@@ -43,6 +43,7 @@ use prometheus::core::Collector;
 use prometheus::{IntCounterVec, Opts, Registry};
 use zeroize::Zeroizing;
 
+use castor_config::boxed;
 use castor_config::clock;
 
 pub use admission::{AccountState, Admission, Admitted, Identity, Trace};
@@ -350,6 +351,7 @@ impl Chain {
     }
 
     /// Asks handler after handler until one knows the user.
+    #[boxed]
     pub async fn authenticate(&self, credential: &Credential) -> Decision {
         let began = clock::timer_now();
         let decision = self.decide(credential).await;
@@ -366,6 +368,7 @@ impl Chain {
     }
 
     /// Changes a password at the first handler that has the name; the others see neither password.
+    #[boxed]
     pub async fn change_password(
         &self,
         credential: &Credential,

@@ -54,6 +54,9 @@ use std::path::{Path, PathBuf};
 
 use castor_proto::ids::NodeName;
 
+/// Boxes the future of an `async fn`. Use it on large functions that other crates await: the compiler builds an unboxed
+/// future again in each of them, with everything that it awaits.
+pub use async_recursion::async_recursion as boxed;
 pub use attributes::{AttributeSource, AttributeSources, Merge, SESSION_ATTRIBUTES_MAX};
 pub use audit::Audit;
 pub use authn::{Authn, AuthnFile, AuthnPassword, AuthnThrottle};

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use castor_authn::Identity;
 use castor_authn::spelling::folded;
 use castor_cluster::documents::{CONSENT, Change, ChangeRefusal, Documents, Seen};
+use castor_config::boxed;
 
 /// What a node tells the others that asks people, and remembers what they say.
 pub(crate) const KNOWN_AS: &str = "consent";
@@ -268,6 +269,7 @@ impl Consents {
     ///
     /// # Errors
     /// [`ChangeRefusal`]: the person will be asked again.
+    #[boxed]
     pub async fn allow(
         &self,
         person: &str,
@@ -282,6 +284,7 @@ impl Consents {
     ///
     /// # Errors
     /// [`ChangeRefusal`]: it still may.
+    #[boxed]
     pub async fn take_back(
         &self,
         person: &str,
@@ -297,6 +300,7 @@ impl Consents {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn forget(&self, person: &str) -> Result<(), ChangeRefusal> {
         let forget = Change {
             id: place(person),

@@ -5,6 +5,7 @@
 
 use castor_authn::{AccountDetails, Admission, Admitted, Chain, Rejection};
 use castor_config::Config;
+use castor_config::boxed;
 use castor_config::upstream::{Account, HANDLER, Protocol, is_mail_claim};
 use castor_proto::ticket::Principal;
 use castor_services::attributes::{self, Attributes};
@@ -35,6 +36,7 @@ impl Provider {
     ///
     /// # Errors
     /// Nobody is signed in.
+    #[boxed]
     pub async fn identify(
         &self,
         claims: &Claims,

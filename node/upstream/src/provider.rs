@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use castor_api::upstream::UpstreamState;
+use castor_config::boxed;
 use castor_config::percent::encode;
 use castor_config::source::read_bounded;
 use castor_config::upstream::{Protocol, ReturnBy, Upstream};
@@ -208,6 +209,7 @@ impl Provider {
     ///
     /// # Errors
     /// What it publishes cannot be had, or used.
+    #[boxed]
     pub async fn ask(&self, calls: &Calls<'_>, request: &Request) -> Result<Hop, Failure> {
         match &self.speaker {
             Speaker::Oidc(oidc) => in_time(oidc.ask(self, calls, request)).await,
@@ -236,6 +238,7 @@ impl Provider {
     ///
     /// # Errors
     /// Nobody is signed in.
+    #[boxed]
     pub async fn accept(
         &self,
         calls: &Calls<'_>,
@@ -275,6 +278,7 @@ impl Provider {
     }
 
     /// Where the browser signs out at the provider; `None` if that has no such address, or does not answer. `id` is random.
+    #[boxed]
     pub async fn sign_out(
         &self,
         calls: &Calls<'_>,
@@ -298,6 +302,7 @@ impl Provider {
     ///
     /// # Errors
     /// The message is not of the provider.
+    #[boxed]
     pub async fn logout(
         &self,
         calls: &Calls<'_>,

@@ -22,6 +22,7 @@ pub use super::attribute_list::{Attributes, normalize};
 use super::in_force::interned;
 use super::ldap::{LdapAuthenticator, renamed};
 use super::{Authenticator as _, InForce};
+use castor_config::boxed;
 use castor_config::clock;
 use castor_config::{self as config, Merge};
 use database::{Answer, Database};
@@ -213,6 +214,7 @@ impl Source {
     ///
     /// # Errors
     /// As [`Self::ask`].
+    #[boxed]
     pub async fn add_to(&self, person: &mut Principal) -> Result<Added, String> {
         let silent_since = || {
             self.silent_since
@@ -305,6 +307,7 @@ impl Sources {
 
     /// Adds the attributes of all sources to a user. Returns those that did not answer in full; `None` if a
     /// required one failed.
+    #[boxed]
     pub async fn complete(
         &self,
         person: &mut Principal,

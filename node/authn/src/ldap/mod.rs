@@ -28,6 +28,7 @@ use super::{
     Verdict,
 };
 use castor_config as config;
+use castor_config::boxed;
 pub(super) use settings::secret;
 use settings::{account, groups, ids, place, trust};
 
@@ -154,6 +155,7 @@ impl LdapAuthenticator {
     ///
     /// # Errors
     /// The directory does not answer, or shows nobody.
+    #[boxed]
     pub async fn try_out(&self) -> Result<(), String> {
         let (name, key) = (self.name, &self.user_name);
         if !self.directory.may_search() {
@@ -319,6 +321,7 @@ impl LdapAuthenticator {
     ///
     /// # Errors
     /// The directory cannot be asked, or several entries have this name.
+    #[boxed]
     pub async fn attributes_of(&self, id: &str) -> Result<Attributes, String> {
         match self.directory.look_up(&composed(id)).await {
             // A directory may treat different names as equal, so the name of the entry is compared here.

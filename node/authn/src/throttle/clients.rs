@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use super::{Keys, Throttle, Throttled, digest, network};
 use castor_config::AuthnThrottle;
+use castor_config::boxed;
 use castor_proto::failures::FailureKey;
 
 /// Takes the place of eight bytes that are zero in every other counter: the first ones of IPv4, the last ones of IPv6.
@@ -19,6 +20,7 @@ impl Throttle {
     ///
     /// # Errors
     /// Too many were wrong from this address.
+    #[boxed]
     pub async fn shown_secret(
         &self,
         client_id: &str,
@@ -45,6 +47,7 @@ impl Throttle {
     ///
     /// # Errors
     /// Too many were wrong from this address.
+    #[boxed]
     pub async fn typed_user_code(
         &self,
         address: Option<IpAddr>,

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::net::Ipv6Addr;
 
+use castor_config::boxed;
 use castor_proto::failures::FailureKey;
 use castor_proto::ids::WallMs;
 use castor_replication::driver::RequestError;
@@ -105,6 +106,7 @@ impl Throttle {
     ///
     /// # Errors
     /// Too many requests are under way, or replication has stopped; some counters may be cleared already.
+    #[boxed]
     pub async fn clear(&self, counted: &[Counted]) -> Result<(), PartlyCleared> {
         let mut done = 0;
         for some in counted.chunks(AT_ONCE) {

@@ -33,6 +33,7 @@ use castor_replication::engine::Tally;
 use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
 
 use super::{Authenticator, InForce, spelling};
+use castor_config::boxed;
 use castor_config::{AuthnThrottle, Live};
 use rule::Rule;
 
@@ -226,6 +227,7 @@ impl Throttle {
     }
 
     /// Forgets the wrong codes of a person.
+    #[boxed]
     pub async fn forgive_codes(&self, person: &str) {
         let key = self.code_keys(person).user;
         if let Err(error) = self.0.handle.forgive(vec![key]).await {
@@ -314,6 +316,7 @@ impl Throttle {
 
 impl Attempt {
     /// The credential was refused. Returns when this node has counted the failure; the others follow a moment later.
+    #[boxed]
     pub async fn failed(self) {
         let Some((throttle, keys)) = &self.counted else {
             return;
@@ -326,6 +329,7 @@ impl Attempt {
     }
 
     /// The credential was accepted.
+    #[boxed]
     pub async fn accepted(self) {
         if let Some((throttle, keys)) = &self.counted {
             throttle.forget(keys.user).await;

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::{Throttle, digest};
 use crate::spelling::{alike, folded};
+use castor_config::boxed;
 use castor_config::clock::Rng;
 
 /// What a mask begins with.
@@ -93,6 +94,7 @@ impl Throttle {
     }
 
     /// The typed name for the record, or its mask if this node knows of no source that has it. Asks no directory.
+    #[boxed]
     pub async fn shown(&self, typed: &str) -> String {
         match self.remembers(typed) || self.is_listed(typed).await {
             true => typed.to_owned(),
@@ -101,6 +103,7 @@ impl Throttle {
     }
 
     /// The same, after a look into all sources. It takes the same time for every name.
+    #[boxed]
     pub async fn shown_or_found(&self, typed: &str) -> String {
         match self.finds(typed).await {
             true => typed.to_owned(),
@@ -109,6 +112,7 @@ impl Throttle {
     }
 
     /// Whether a source has this name; false if none can tell now.
+    #[boxed]
     pub async fn finds(&self, name: &str) -> bool {
         let config = self.0.config.load_full();
         let name = config.authn.user_name(name);

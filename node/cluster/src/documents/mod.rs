@@ -35,6 +35,7 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use crate::questions::Questions;
 use castor_api::documents::Shown;
+use castor_config::boxed;
 use castor_config::clock::{self, Rng};
 use exchange::{ABOUT, Question, Reply, batches};
 use name_ids::NAME_IDS;
@@ -358,6 +359,7 @@ impl Documents {
     ///
     /// # Errors
     /// [`ChangeRefusal`].
+    #[boxed]
     pub async fn change(&self, changes: Vec<Change>, by: &str) -> Result<Saved, ChangeRefusal> {
         let _writing = self.0.writing.lock().await;
         self.ready()?;
@@ -382,6 +384,7 @@ impl Documents {
     ///
     /// # Errors
     /// [`ChangeRefusal`]: [`Self::change`] would be refused, too.
+    #[boxed]
     pub async fn foresee(&self, changes: Vec<Change>) -> Result<Vec<String>, ChangeRefusal> {
         self.ready()?;
         self.judged(&self.that_differ(changes)?).await

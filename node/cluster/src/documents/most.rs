@@ -3,6 +3,7 @@
 //! In a divided cluster both sides can change a document, and the later version wins. Where that must not be, the author asks
 //! most of some nodes for their version before the change, and gives them the new one. So each change knows the last one.
 
+use castor_config::boxed;
 use castor_documents::Id;
 use castor_proto::ids::NodeName;
 
@@ -14,6 +15,7 @@ impl Documents {
     ///
     /// # Errors
     /// [`ChangeRefusal::NotReady`]: most of them do not answer.
+    #[boxed]
     pub async fn ask_most(&self, ids: Vec<Id>, voters: &[NodeName]) -> Result<(), ChangeRefusal> {
         let mut others = self.0.questions.linked().await;
         others.retain(|node| voters.contains(node));

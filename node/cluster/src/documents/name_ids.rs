@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{Change, ChangeRefusal, Documents, Seen};
+use castor_config::boxed;
 use castor_config::clock::Rng;
 
 /// The kind of the documents; the key says whose names they have. An older release refuses it, because its nodes would give
@@ -105,6 +106,7 @@ impl Documents {
     ///
     /// # Errors
     /// [`ChangeRefusal`].
+    #[boxed]
     pub async fn import_names(
         &self,
         (wish, all): (Wish, Vec<KnownName>),

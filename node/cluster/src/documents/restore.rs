@@ -18,6 +18,7 @@ use super::{
     SERVICE, SETTING, Saved, Seen, is_secret,
 };
 use castor_api::backup::{Foreseen, Preview};
+use castor_config::boxed;
 use castor_config::cluster_settings::is_of_one_cluster;
 use castor_config::words::count_of;
 
@@ -60,6 +61,7 @@ impl Documents {
     ///
     /// # Errors
     /// [`ChangeRefusal`]; nothing has changed.
+    #[boxed]
     pub async fn restore(&self, mut restore: Restore, by: &str) -> Result<Saved, ChangeRefusal> {
         let _writing = self.0.writing.lock().await;
         self.ready()?;
@@ -91,6 +93,7 @@ impl Documents {
     ///
     /// # Errors
     /// [`ChangeRefusal`]: the restore would be refused, too.
+    #[boxed]
     pub async fn preview(
         &self,
         restore: Restore,

@@ -27,6 +27,7 @@ use tokio::time::{Instant, interval, timeout_at};
 use zeroize::Zeroizing;
 
 use crate::documents::Documents;
+use castor_config::boxed;
 use castor_config::clock::{Rng, timer_now};
 use castor_config::{Config, Live};
 use state::{Ban, Fact, Held, State};
@@ -241,6 +242,7 @@ impl Keeper {
     ///
     /// # Errors
     /// [`KeyChangeError`]. The key stays installed, so the command can be repeated.
+    #[boxed]
     pub async fn install(&self) -> Result<KeyId, KeyChangeError> {
         let _command = self
             .0
@@ -282,6 +284,7 @@ impl Keeper {
     ///
     /// # Errors
     /// [`KeyChangeError`].
+    #[boxed]
     pub async fn promote(&self) -> Result<KeyId, KeyChangeError> {
         let _command = self
             .0
@@ -334,6 +337,7 @@ impl Keeper {
     ///
     /// # Errors
     /// [`KeyChangeError`]. The command can be repeated.
+    #[boxed]
     pub async fn rotate(&self) -> Result<Rotated, KeyChangeError> {
         let _command = self
             .0
@@ -350,6 +354,7 @@ impl Keeper {
     ///
     /// # Errors
     /// It seals, or, unless `force` is given, sessions may still need it.
+    #[boxed]
     pub async fn remove(&self, id: KeyId, force: bool) -> Result<(), KeyChangeError> {
         let _command = self
             .0
@@ -437,6 +442,7 @@ impl Keeper {
     ///
     /// # Errors
     /// [`KeyChangeError::Missing`]: the node is banned, but these nodes do not have the new key yet.
+    #[boxed]
     pub async fn ban(
         &self,
         node: &NodeName,

@@ -21,6 +21,7 @@ use super::feed::Feed;
 use super::{Application, Inner, Lane, Providers, definitions};
 use castor_cluster::documents::Documents;
 use castor_cluster::questions::Questions;
+use castor_config::boxed;
 use castor_config::clock;
 use castor_ops::outbound::Outbound;
 use castor_services::Registry;
@@ -60,6 +61,7 @@ pub struct Network {
 impl Providers {
     /// Fetches again what is due, as far as it is the turn of this node. On a slow line this takes long, and further calls
     /// meanwhile fetch the rest.
+    #[boxed]
     pub async fn fetch_due(&self, services: &Registry, now: Timestamp) {
         let Some(network) = &self.0.network else {
             return;

@@ -35,6 +35,7 @@ use hyper_util::rt::TokioIo;
 
 use crate::metrics::VERSION;
 use castor_config::Live;
+use castor_config::boxed;
 use castor_config::clock;
 
 pub use error::CallError;
@@ -199,6 +200,7 @@ impl Outbound {
     ///
     /// # Errors
     /// [`CallError`]; an answer with any status is not an error.
+    #[boxed]
     pub async fn call(&self, call: OutboundRequest) -> Result<Answer, CallError> {
         self.download(call, HeaderMap::new(), None).await
     }
@@ -207,6 +209,7 @@ impl Outbound {
     ///
     /// # Errors
     /// [`CallError`]; an answer with any status is not an error.
+    #[boxed]
     pub async fn download(
         &self,
         call: OutboundRequest,

@@ -123,11 +123,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for Timed<S> {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         this.follow_service();
-        match Pin::new(&mut this.inner).poll_read(cx, buf) {
+        let polled = Pin::new(&mut this.inner).poll_read(cx, buf);
+        // Most heads arrive in one piece, and need no reading of the clock.
+        if polled.is_pending() && this.phase == Phase::Head && !this.read.is_set() {
+            this.read.set(this.patience.head);
+        }
+        match polled {
             Poll::Ready(done) => {
                 if this.phase == Phase::Idle {
                     this.phase = Phase::Head;
-                    this.read.set(this.patience.head);
+                    this.read.clear();
                 }
                 Poll::Ready(done)
             }

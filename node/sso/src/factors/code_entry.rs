@@ -6,12 +6,14 @@ use super::kinds::Judged;
 use super::metrics::{DAY_PASS, PASS, RECOVERY};
 use super::{Factors, Record, Shown, without_quorum};
 use castor_cluster::tickets::Deciders;
+use castor_config::boxed;
 use castor_ops::audit::Action;
 use castor_services::factors::Factor;
 
 impl Factors {
     /// Judges a code from an app, or a recovery code. `attempt` is the id of the sign-in: the same request, sent again,
     /// gets the same answer.
+    #[boxed]
     pub async fn check(&self, record: &Record, typed: &str, attempt: &str) -> Judged {
         let deciders = self.without_quorum.deciders();
         let key = self.recovery_key(record.hashed_for());

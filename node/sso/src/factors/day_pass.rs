@@ -16,6 +16,7 @@ use super::record::{WISH_MS, Wish};
 use super::{Factors, Record, Shown, kinds, place};
 use castor_authn::spelling::folded;
 use castor_cluster::documents::ChangeRefusal;
+use castor_config::boxed;
 use castor_services::factors::Factor;
 
 /// How long it works, in milliseconds: the longest shift, with the way home.
@@ -105,6 +106,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn lend(
         &self,
         person: &str,
@@ -161,6 +163,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn end_day_pass(&self, person: &str, by: &str) -> Result<bool, ChangeRefusal> {
         let now = self.tickets.date_now();
         let end = |pass: &mut DayPass| {

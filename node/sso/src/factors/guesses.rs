@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::record::{RUNS_MAX, Record};
 use super::{CASTOR, Factors, place};
 use castor_cluster::documents::ChangeRefusal;
+use castor_config::boxed;
 
 /// After so many wrong codes in a row, codes are off until the person shows another factor or the help desk resets them.
 const WRONG_MAX: u32 = 100;
@@ -63,6 +64,7 @@ impl Factors {
     }
 
     /// Begins to count anew, because the person has shown a factor.
+    #[boxed]
     pub async fn forget_wrong(&self, record: &Record) {
         let person = record.person.as_str();
         let counted = self.read::<Guesses>(&place_of_count(person));

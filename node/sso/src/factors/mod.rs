@@ -46,6 +46,7 @@ use castor_authn::Throttle;
 use castor_authn::spelling::folded;
 use castor_cluster::documents::{ChangeRefusal, Documents, SECOND_FACTOR};
 use castor_cluster::tickets::Tickets;
+use castor_config::boxed;
 use castor_config::clock::Rng;
 use castor_services::factors::Factor;
 use kinds::duo::calls::HealthChecks;
@@ -244,6 +245,7 @@ impl Factors {
     }
 
     /// Forgets the remembered browsers of somebody who has a new password: the old one may have been stolen.
+    #[boxed]
     pub async fn forget_browsers(&self, person: &str) {
         let forget = |record: &mut Record| !std::mem::take(&mut record.browsers).is_empty();
         let has_none = |record: Record| record.browsers.is_empty();

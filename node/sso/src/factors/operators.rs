@@ -9,6 +9,7 @@ use super::record::{PASS_MS, Pass, Wish};
 use super::{Factors, Record, Unreadable, place};
 use castor_authn::spelling::folded;
 use castor_cluster::documents::{Change, ChangeRefusal, SECOND_FACTOR, Seen};
+use castor_config::boxed;
 
 /// What became of a reset.
 #[derive(Debug)]
@@ -100,6 +101,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn reset(
         &self,
         person: &str,
@@ -150,6 +152,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]: nobody's factors are registered.
+    #[boxed]
     pub async fn import(
         &self,
         people: Vec<Newcomer>,

@@ -28,6 +28,7 @@ use super::{CASTOR, Factors, Record, Unreadable, place};
 use castor_authn::spelling::folded;
 use castor_authn::{Chain, Identity};
 use castor_cluster::documents::{ChangeRefusal, SECOND_FACTOR};
+use castor_config::boxed;
 use castor_config::clock;
 
 /// How many owners are looked up to find out whether a directory has new ids for everybody.
@@ -106,6 +107,7 @@ fn place_of_source(source: &str) -> Id {
 impl Factors {
     /// Whether the factors under the name `person` are those of the person whom a source has just identified. If theirs are under
     /// an earlier name, they move here.
+    #[boxed]
     pub async fn whose(&self, people: &Chain, person: &str, known: (&str, &Identity)) -> Whose {
         // Whatever needs a record that cannot be read is refused anyway.
         let Ok(record) = self.of(person) else {
@@ -206,6 +208,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn bind(&self, person: &str, id: &str) -> Result<(), ChangeRefusal> {
         // A factor that was shown elsewhere, as at Duo, is nothing to store.
         if !self.guard(person) {
@@ -250,6 +253,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn relocate(
         &self,
         (from, to): (&str, &str),
@@ -336,6 +340,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn forget(&self, record: &Record, by: &str) -> Result<(), ChangeRefusal> {
         let person = record.person.as_str();
         // The record, the count of wrong codes and the pass for a day.
@@ -360,6 +365,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn rebind(&self, old: &Record, id: &str, by: &str) -> Result<(), ChangeRefusal> {
         let own = |record: &mut Record| {
             let is_old = record.owner == old.owner;

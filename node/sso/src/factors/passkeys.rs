@@ -13,6 +13,7 @@ use super::kinds::key::bytes;
 use super::metrics::PASSKEY;
 use super::{Factors, Record, Shown, Unreadable, place};
 use castor_cluster::documents::{ChangeRefusal, Documents, SECOND_FACTOR};
+use castor_config::boxed;
 
 /// The last use of a key is stored at most once in so many milliseconds, so that not every sign-in is written to all disks.
 const USE_MS: u64 = 24 * 3_600_000;
@@ -95,6 +96,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]: most of them do not answer.
+    #[boxed]
     pub async fn of_most(&self, person: &str) -> Result<Record, ChangeRefusal> {
         self.documents
             .ask_most(vec![place(person)], &self.voters()?)
@@ -133,6 +135,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn end_passkeys(&self, person: &str) -> Result<(), ChangeRefusal> {
         let end = |record: &mut Record| {
             // An id tells its owner from the next one.

@@ -21,6 +21,7 @@ use super::{CASTOR, Factors, Pass, Record, Shown, Unreadable};
 use castor_authn::spelling::folded;
 use castor_cluster::documents::{Change, ChangeRefusal, SECOND_FACTOR, Seen};
 use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
+use castor_config::boxed;
 use castor_config::clock;
 use castor_config::words::hexadecimal;
 use castor_services::factors::Factor;
@@ -151,6 +152,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]: none is taken.
+    #[boxed]
     pub async fn import_tokens(
         &self,
         tokens: Vec<NewToken>,
@@ -255,6 +257,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn give_token(
         &self,
         serial: &str,
@@ -308,6 +311,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn take_token(
         &self,
         serial: &str,
@@ -356,6 +360,7 @@ impl Factors {
     ///
     /// # Errors
     /// [`ChangeRefusal`]
+    #[boxed]
     pub async fn forget_token(
         &self,
         serial: &str,

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use castor_authn::Chain;
 use castor_cluster::tickets::Tickets;
 use castor_config::Live;
+use castor_config::boxed;
 use castor_config::clock::{self, Rng};
 use castor_ops::audit::{Action, Audit, Event};
 use castor_web::Web;
@@ -234,6 +235,7 @@ impl Mail {
     ///
     /// # Errors
     /// Why the mail was not sent.
+    #[boxed]
     pub async fn try_out(&self, address: &str) -> Result<String, NotSent> {
         let to = address.parse::<Address>();
         let to = to.map_err(|error| NotSent::for_good(format!("{address}: {error}")))?;

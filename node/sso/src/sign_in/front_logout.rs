@@ -18,6 +18,7 @@ use super::logout::Outcome;
 use super::request::{RequestContext, set_cookie};
 use crate::slo::FrontNotice;
 use castor_cluster::tickets::TicketError;
+use castor_config::boxed;
 use castor_web::cookies;
 use castor_web::pages::{ErrorKind, ProviderSession};
 use castor_web::paths::SAML_REDIRECT_SLO;
@@ -69,6 +70,7 @@ struct FrontChannelLogout {
 
 impl RequestContext<'_> {
     /// Answers a logout: the browser tells applications, and ends at `last` or on a page of Castor.
+    #[boxed]
     pub async fn leave(&self, outcome: Outcome, last: Option<Last>) -> Response {
         let noted = self.note_signed_out().filter(|_| outcome.had_session());
         let mut response = self.begin_round(outcome, last).await;
@@ -122,6 +124,7 @@ impl RequestContext<'_> {
 
     /// Goes on when an application has sent the browser back. `is_told` is false if it says that it did not sign the person
     /// out.
+    #[boxed]
     pub async fn next_stop(&self, is_told: bool) -> Response {
         self.go_on(is_told, None).await
     }

@@ -15,6 +15,7 @@ use super::gate::end_other_session;
 use super::request::{RequestContext, set_cookie};
 use crate::slo::{By, ForBrowser, FrontNotice, Reason, Receipt, SessionEnd};
 use castor_cluster::tickets::{Found, Retry, TicketError};
+use castor_config::boxed;
 use castor_ops::audit::Action;
 use castor_services::authentication::Authentication;
 use castor_web::cookies::{self, Presented};
@@ -77,6 +78,7 @@ pub enum Way {
 
 impl RequestContext<'_> {
     /// Signs the browser out, tells the applications, and goes on to the last stop.
+    #[boxed]
     pub async fn sign_out(&self, asked_by: Option<String>, last: Option<Last>) -> Response {
         let presented = self.presented();
         // Only a node that has the session knows its user and its services.
@@ -107,6 +109,7 @@ impl RequestContext<'_> {
     }
 
     /// Ends the session and sends its logout requests, except to the application that asked for it.
+    #[boxed]
     pub async fn end(
         &self,
         presented: &Presented,

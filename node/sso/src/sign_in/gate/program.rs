@@ -11,6 +11,7 @@ use crate::factors::{Shown, Whose};
 use crate::sign_in::credentials::CredentialResult;
 use crate::sign_in::refused_factor;
 use crate::sign_in::request::RequestContext;
+use castor_config::boxed;
 use castor_ops::audit::{Action, Why};
 use castor_services::attributes::Attributes;
 use castor_services::authentication::{Authentication, AuthenticationMut, FactorProof, is_hidden};
@@ -67,9 +68,10 @@ pub struct RevealedUser {
 ///
 /// # Errors
 /// [`ProgramLoginError`]
-pub async fn log_in_program(
-    context: &RequestContext<'_>,
-    credentials: ProgramCredentials<'_>,
+#[boxed]
+pub async fn log_in_program<'a>(
+    context: &'a RequestContext<'_>,
+    credentials: ProgramCredentials<'a>,
 ) -> Result<ProgramLogin, ProgramLoginError> {
     let ProgramCredentials {
         username,
@@ -177,6 +179,7 @@ impl ProgramLogin {
     ///
     /// # Errors
     /// Why there is none. It is recorded.
+    #[boxed]
     pub async fn create_session(self, context: &RequestContext<'_>) -> Result<TicketId, Denial> {
         Ok(create_session(
             context,
@@ -193,10 +196,11 @@ impl ProgramLogin {
     ///
     /// # Errors
     /// Why there is none. It is recorded.
-    pub async fn create_session_for(
+    #[boxed]
+    pub async fn create_session_for<'a>(
         self,
-        context: &RequestContext<'_>,
-        to: Destination<'_>,
+        context: &'a RequestContext<'_>,
+        to: Destination<'a>,
     ) -> Result<Authorized<'static>, Denial> {
         let access = check_access(context, to.service, &self.principal, self.handler);
         access.map_err(|denial| to.audit_denial(context, &self.principal.id, denial))?;

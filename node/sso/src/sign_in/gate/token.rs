@@ -16,6 +16,7 @@ use super::session::{Origin, find_origin};
 use super::{Denial, KNOWN_AS};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{ClaimRequest, Consumed, Grant, NextToken, Refusal, TicketError};
+use castor_config::boxed;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
 use castor_services::authentication::Authentication;
@@ -434,6 +435,7 @@ impl<'a> TokenUse<'a> {
 ///
 /// # Errors
 /// Why the client gets no tokens. It is recorded.
+#[boxed]
 pub async fn redeem_code(
     context: &RequestContext<'_>,
     client: &ActiveClient,
@@ -449,10 +451,11 @@ pub async fn redeem_code(
 ///
 /// # Errors
 /// Why the client gets no tokens. It is recorded. After a temporary denial the token is still valid.
-pub async fn refresh(
-    context: &RequestContext<'_>,
+#[boxed]
+pub async fn refresh<'a>(
+    context: &'a RequestContext<'_>,
     client: &ActiveClient,
-    token: PresentedToken<'_>,
+    token: PresentedToken<'a>,
     number: u64,
 ) -> Result<AuthorizedGrant, Denial> {
     let mut usage = TokenUse::new(context, client);
@@ -464,10 +467,11 @@ pub async fn refresh(
 ///
 /// # Errors
 /// Why it is not valid. It is recorded.
-pub async fn authorize_access_token(
-    context: &RequestContext<'_>,
+#[boxed]
+pub async fn authorize_access_token<'a>(
+    context: &'a RequestContext<'_>,
     client: &ActiveClient,
-    token: PresentedToken<'_>,
+    token: PresentedToken<'a>,
 ) -> Result<AuthorizedGrant, Denial> {
     let mut usage = TokenUse::new(context, client);
     let result = usage.authorize(token, false).await;

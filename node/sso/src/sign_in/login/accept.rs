@@ -16,6 +16,7 @@ use crate::sign_in::credentials::{CredentialResult, state_of};
 use crate::sign_in::request::{HttpRequest, RequestContext, set_retry_after};
 use crate::sign_in::target::LoginRefusal;
 use castor_authn::Throttled;
+use castor_config::boxed;
 use castor_ops::audit::{self, Action, Why};
 use castor_services::factors::Factor;
 use castor_web::client_ip;
@@ -62,6 +63,7 @@ enum Event {
 }
 
 /// Answers `POST /login`.
+#[boxed]
 pub async fn submit(mut request: HttpRequest) -> Response {
     if let Some(provider) = super::upstream::named_by_query(&request) {
         return Box::pin(super::upstream::received(request, &provider, false)).await;

@@ -15,6 +15,7 @@ use crate::factors::metrics::DuoOutcome;
 use crate::sign_in::refused_factor;
 use crate::sign_in::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
 use castor_cluster::tickets::Earlier;
+use castor_config::boxed;
 use castor_ops::audit::{self, Action, Why};
 use castor_services::authentication::AuthenticationMut;
 use castor_services::duo::{DuoPolicy, FailureMode};
@@ -41,6 +42,7 @@ pub(super) struct Waiting<'a> {
 }
 
 /// Answers `GET /duo`.
+#[boxed]
 pub async fn answer(received: HttpRequest) -> Response {
     let context = received.context();
     if !context.sso.config.load().factors.duo.is_set_up() {

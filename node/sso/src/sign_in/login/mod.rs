@@ -29,6 +29,7 @@ use super::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
 use super::target::{LoginRefusal, NoTicket, Target};
 use castor_authn::spelling::folded;
 use castor_cluster::tickets::{Found, Retry, Session};
+use castor_config::boxed;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
 use castor_web::cookies::{self, Presented};
@@ -178,6 +179,7 @@ impl RequestContext<'_> {
     }
 
     /// Answers with the session of the browser's cookie, if it has one.
+    #[boxed]
     pub async fn by_cookie(&self, asked: &LoginRequest, consent: Consent) -> Response {
         let presented = self.presented();
         let (found, remove_cookie) = match self.find_session(&presented).await {

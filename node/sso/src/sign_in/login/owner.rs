@@ -11,6 +11,7 @@ use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::Target;
 use castor_authn::Identity;
 use castor_cluster::tickets::Session;
+use castor_config::boxed;
 use castor_services::RegisteredService;
 use castor_services::authentication::Authentication;
 use castor_services::factors::Factor;
@@ -54,6 +55,7 @@ impl RequestContext<'_> {
     }
 
     /// Whether the factors under the name of a session are those of its person.
+    #[boxed]
     pub async fn is_owner(&self, session: &Session) -> bool {
         let tgt = &session.tgt;
         self.whose(&tgt.principal, &tgt.handler).await == Whose::Own
