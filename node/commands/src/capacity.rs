@@ -97,10 +97,10 @@ fn nodes(nodes: &[NodePeaks]) -> String {
 
 fn label(figure: Figure) -> &'static str {
     match figure {
-        Figure::SignIns => "sign-ins a minute",
-        Figure::Tickets => "tickets a minute",
+        Figure::SignIns => "logins per minute",
+        Figure::Tickets => "tickets per minute",
         Figure::Sessions => "sessions",
-        Figure::Processor => "processors of all nodes",
+        Figure::Processor => "CPUs of all nodes",
         Figure::Memory => "memory of a node, MiB",
         Figure::TicketMemory => "memory of all tickets, MiB",
         Figure::Unknown => "(of a later release)",

@@ -180,8 +180,8 @@ impl Client {
     ) -> anyhow::Result<Value> {
         let stream = UnixStream::connect(&self.socket).await.with_context(|| {
             format!(
-                "cannot reach a node at {}; is it running, and may you use the socket? \
-                 --socket or --config names another",
+                "cannot reach a node at {}; is it running, and may you use the socket? Use \
+                 --socket or --config to choose another",
                 self.socket.display()
             )
         })?;
@@ -208,7 +208,8 @@ impl Client {
 
 /// Reads an answer, which `--json` shows as it came.
 pub(super) fn read_answer<'a, T: Deserialize<'a>>(answer: &'a Value) -> anyhow::Result<T> {
-    T::deserialize(answer).context("that node has another release: use the `castor` that it runs")
+    T::deserialize(answer)
+        .context("that node runs another release: use the `castor` binary of that node")
 }
 
 /// The node is of a release before this command.

@@ -79,7 +79,7 @@ fn show_running(node: &NodeArgs, json: bool) -> Done {
     let answer = Client::new(node)?.get("/admin/v1/config")?;
     let running: Running = read_answer(&answer)?;
     for line in &running.left_out {
-        say(&format!("warning: not in force: {line}"));
+        say(&format!("warning: not in effect: {line}"));
     }
     if json {
         return print_json(&read_answer::<Running<Value>>(&answer)?.settings);
@@ -119,10 +119,10 @@ pub(super) fn run(args: ConfigArgs) -> Done {
                 return Err(Failure::Usage(format!("{says}\n{rest}")));
             }
             let verdict = match closed.len() {
-                0 => "no mistakes".to_owned(),
+                0 => "no errors".to_owned(),
                 closed => format!(
-                    "nobody can sign in to {}",
-                    count_of(closed, "application", "applications")
+                    "logins to {} are refused",
+                    count_of(closed, "service", "services")
                 ),
             };
             print(&format!("{file}: {verdict}, for node {}\n", checked.node))

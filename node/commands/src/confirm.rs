@@ -133,7 +133,7 @@ pub(super) fn run(args: &ConfirmArgs) -> Done {
         tell_silent(&found);
         return match (args.json, args.people, args.definitions) {
             (true, ..) => print_json(&answer),
-            (_, true, _) => print("no people are missing\n"),
+            (_, true, _) => print("no users are missing\n"),
             (_, _, true) => print("no definitions are missing\n"),
             _ => print("nothing is missing\n"),
         };
@@ -155,7 +155,10 @@ pub(super) fn run(args: &ConfirmArgs) -> Done {
     let done = told.nodes.iter().filter(|told| told.confirmed);
     let done: Vec<&str> = done.map(|told| told.node.as_str()).collect();
     if done.is_empty() {
-        return Err(anyhow!("something else is missing by now: run the command again").into());
+        return Err(anyhow!(
+            "the missing entries have changed in the meantime: run the command again"
+        )
+        .into());
     }
     if args.json {
         return Ok(());

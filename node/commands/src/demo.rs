@@ -60,7 +60,7 @@ pub struct DemoArgs {
 const OWN_KEYS: [(&str, &str); 18] = [
     ("node.name", ""),
     ("node.demo_folder", ""),
-    ("http.listen", "use --listen for the front door"),
+    ("http.listen", "use --listen for the reverse proxy"),
     ("http.primary_listen", ""),
     ("http.tls.certificate", "use --tls"),
     ("http.tls.key", "use --tls"),
@@ -92,7 +92,7 @@ impl DemoArgs {
                 } else {
                     instead
                 };
-                bail!("--set {key}: the demo sets this key itself; {instead}");
+                bail!("--set {key}: the demo manages this setting itself; {instead}");
             }
         }
         if let Some(host) = &self.host
@@ -102,7 +102,7 @@ impl DemoArgs {
         }
         if !self.is_local() && self.host.is_none() && self.listen.is_unspecified() {
             bail!(
-                "--listen {}: give --host too, the name that people reach this machine by",
+                "--listen {}: give --host too, the host name under which users reach this machine",
                 self.listen
             );
         }

@@ -71,14 +71,17 @@ pub(super) fn all(client: &Client, kind: Kind) -> anyhow::Result<Vec<Sent>> {
     let found: Documents<Value> = read_answer(&answer)?;
     if !found.differing_nodes.is_empty() {
         let differing = found.differing_nodes.join(", ");
-        say(&format!("{differing}: has other documents at the moment"));
+        say(&format!(
+            "{differing}: stored documents currently differ from this node's"
+        ));
     }
     let documents = sent(found.documents)?;
     for one in &documents {
         if let Some(lost) = &one.overtook {
             let [key, who, by] = [&one.key, &lost.by, &one.by].map(|text| harmless(text));
             say(&format!(
-                "{} {key}: {who} changed it at the same time as {by}, and that change is not in force: see its history",
+                "{} {key}: {who} changed it at the same time as {by}, and that change was \
+                 overwritten: see its history",
                 kind.one,
             ));
         }
@@ -113,7 +116,7 @@ pub(super) fn send(client: &Client, kind: Kind, changes: &[Change]) -> anyhow::R
             done.missing.join(", ")
         ));
     } else if done.nodes.is_empty() && !done.changed.is_empty() {
-        say("saved on this node only: no other one is there");
+        say("saved on this node only: it has no peers");
     }
     done.notes.iter().for_each(|note| say(&harmless(note)));
     Ok(answer)
@@ -144,7 +147,7 @@ pub(super) fn change(client: &Client, kind: Kind, changes: &[Change], json: bool
     let same = done.asked.saturating_sub(changed);
     let mut says = count_of(changed, kind.one, kind.many) + " changed";
     if same > 0 {
-        says.push_str(&format!(", {same} as before"));
+        says.push_str(&format!(", {same} unchanged"));
     }
     print(&format!("{says}\n"))
 }
@@ -197,7 +200,7 @@ fn difference(before: Option<&str>, after: Option<&str>) -> String {
         .filter(|name| old.get(*name) != new.get(*name));
     let changed: Vec<&str> = changed.map(String::as_str).collect();
     if changed.is_empty() {
-        "form only".to_owned()
+        "formatting only".to_owned()
     } else {
         changed.join(", ")
     }

@@ -49,6 +49,6 @@ where
             headers: head.headers,
             body: body.to_bytes(),
         }),
-        Err(error) => bail!("the answer broke off: {error}"),
+        Err(error) => bail!("the response was interrupted: {error}"),
     }
 }

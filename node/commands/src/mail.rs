@@ -52,7 +52,7 @@ pub(super) fn run(args: &MailArgs) -> Done {
     }
     let Sent { server, .. } = read_answer(&answer)?;
     print(&format!(
-        "{} has taken a mail to {}\n",
+        "{} accepted an email to {}\n",
         harmless(server.as_deref().unwrap_or("the mail server")),
         harmless(address)
     ))

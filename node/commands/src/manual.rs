@@ -25,7 +25,7 @@ pub(super) fn run(args: &ManualArgs) -> Done {
     let folder = |name: &str| {
         let folder = args.dir.join(name);
         std::fs::create_dir_all(&folder)
-            .with_context(|| format!("cannot make {}", folder.display()))?;
+            .with_context(|| format!("cannot create {}", folder.display()))?;
         anyhow::Ok(folder)
     };
     let mut castor = shown();

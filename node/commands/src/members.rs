@@ -82,7 +82,7 @@ pub(super) fn run(args: &MembersArgs) -> Done {
     match &args.command {
         MembersCommand::List { node, json } => list(node, *json),
         MembersCommand::Remove { name, node, json } => {
-            let says = "is removed; the other nodes will learn it within seconds";
+            let says = "is removed; the other nodes will follow within seconds";
             change("remove", name, node, *json, says).map(drop)
         }
         MembersCommand::Ban { name, node, json } => {
@@ -95,14 +95,14 @@ pub(super) fn run(args: &MembersArgs) -> Done {
             }
             if done.key.is_none() {
                 say(
-                    "nodes of the older release still let it in, and it has the cluster's key: run castor upgrade finish, and then \
-                     castor keys rotate",
+                    "nodes of the older release still accept it, and it has the cluster's key: \
+                     run castor upgrade finish, and then castor keys rotate",
                 );
             }
             Ok(())
         }
         MembersCommand::Unban { name, node, json } => {
-            let says = "may join again; it needs the present keys: castor keys export";
+            let says = "may join again; it needs the current keys: castor keys export";
             change("unban", name, node, *json, says).map(drop)
         }
     }

@@ -146,7 +146,7 @@ fn renew(args: &RenewArgs, clock: &Clock) -> Done {
         }
         None => (
             renewal::reissue(&args.dir, clock.wall_ms())?,
-            "install the hosts, one after the other",
+            "install the new files on each host, one at a time",
         ),
     };
     let written: Vec<String> = written
@@ -165,13 +165,13 @@ fn init(cluster: &str, dir: &Path, days: u32, force: bool, clock: &Clock, rng: &
     let authority = Authority::create(cluster, now, days.into())
         .map_err(|error| Failure::Usage(error.to_string()))?;
     let ring = new_ring(now, rng)?;
-    std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     files::write(&key, authority.key_pem().as_bytes(), PRIVATE)?;
     files::write(&keyring, ring.as_bytes(), PRIVATE)?;
     files::write(&certificate, authority.certificate_pem().as_bytes(), PUBLIC)?;
     print(&format!(
-        "{}  to every node (cluster.ca_file)\n{}  to every node, secret (cluster.keyring_file)\n\
-         {}  to no node, secret: it makes nodes of this cluster\n",
+        "{}  to every node (cluster.ca_file)\n{}  to every node, secret \
+         (cluster.keyring_file)\n{}  to no node, secret: it signs the node certificates\n",
         certificate.display(),
         keyring.display(),
         key.display(),
@@ -202,7 +202,8 @@ fn must_have_one(args: &IssueArgs) -> Result<(), Failure> {
     };
     let node = &args.node;
     Err(Failure::Usage(format!(
-        "there is no certificate of {node} to renew{others}; `castor pki issue {node}` makes the first one of a node"
+        "there is no certificate of {node} to renew{others}; `castor pki issue {node}` issues a \
+         node's first certificate"
     )))
 }
 
@@ -219,7 +220,7 @@ fn issue(args: &IssueArgs, force: bool, clock: &Clock) -> Done {
     let pem = authority
         .issue_node(&args.node, clock.wall_ms(), args.days.into())
         .map_err(|error| Failure::Usage(error.to_string()))?;
-    std::fs::create_dir_all(&out).with_context(|| format!("cannot make {}", out.display()))?;
+    std::fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
     files::write(&key, pem.key.as_bytes(), PRIVATE)?;
     files::write(&certificate, pem.certificate.as_bytes(), PUBLIC)?;
     print(&format!(
@@ -235,12 +236,12 @@ fn read_authority(dir: &Path) -> anyhow::Result<Authority> {
     let read = |name: &str| {
         let path = dir.join(name);
         castor_config::pem::read_text(&path)
-            .with_context(|| format!("{}; `castor pki init` makes it", path.display()))
+            .with_context(|| format!("{}; `castor pki init` creates it", path.display()))
     };
     let certificate = read("ca.pem")?;
     let key = read("ca.key")?;
     let cluster = cluster_of(&certificate)
-        .with_context(|| format!("{} is no cluster's authority", dir.join("ca.pem").display()))?;
+        .with_context(|| format!("{} is not a cluster CA", dir.join("ca.pem").display()))?;
     Ok(Authority::from_pem(&cluster, &certificate, &key)?)
 }
 

@@ -38,12 +38,11 @@ pub(super) fn replace_authorities(dir: &Path, now_ms: u64) -> anyhow::Result<Ste
     let all: Vec<AuthorityFiles> = found.map(|name| AuthorityFiles::new(dir, name)).collect();
     if all.is_empty() {
         bail!(
-            "{} has no authority: name the folder with ca.pem and ca.key",
+            "{} has no cluster CA: name the folder with ca.pem and ca.key",
             dir.display()
         );
     }
-    let cluster =
-        cluster_of(&read(&dir.join("ca.pem"))?).context("ca.pem is no cluster's authority")?;
+    let cluster = cluster_of(&read(&dir.join("ca.pem"))?).context("ca.pem is not a cluster CA")?;
     let trusted = all
         .iter()
         .map(AuthorityFiles::trusted)
@@ -56,7 +55,8 @@ pub(super) fn replace_authorities(dir: &Path, now_ms: u64) -> anyhow::Result<Ste
             let bundle = with(trusted, &next.certificate, false);
             written.push(place.write_trusted(&bundle)?);
         }
-        "step 1 of 3: the hosts will trust a new authority beside the old one. Install every host, then run this again"
+        "step 1 of 3: the hosts will trust a new CA in addition to the old one. Install the files \
+         on every host, then run this again"
     } else if all.iter().any(AuthorityFiles::has_next) {
         for (place, trusted) in all
             .iter()
@@ -71,13 +71,15 @@ pub(super) fn replace_authorities(dir: &Path, now_ms: u64) -> anyhow::Result<Ste
         for place in &all {
             place.forget_next()?;
         }
-        "step 2 of 3: the new authority has issued all certificates. Install every host, then run this again"
+        "step 2 of 3: the new CA has issued all certificates. Install the files on every host, \
+         then run this again"
     } else {
         for (place, trusted) in all.iter().zip(&trusted) {
             let newest = trusted.first().cloned().into_iter().collect::<Vec<_>>();
             written.push(place.write_trusted(&newest)?);
         }
-        "step 3 of 3: the old authority is gone from the files. Install every host, and it is trusted no more"
+        "step 3 of 3: the old CA is removed from the files. Install them on every host, and it is \
+         no longer trusted"
     };
     Ok(Step { says, written })
 }
@@ -87,8 +89,7 @@ pub(super) fn replace_authorities(dir: &Path, now_ms: u64) -> anyhow::Result<Ste
 /// # Errors
 /// A file cannot be read or written.
 pub(super) fn reissue(dir: &Path, now_ms: u64) -> anyhow::Result<Vec<PathBuf>> {
-    let cluster =
-        cluster_of(&read(&dir.join("ca.pem"))?).context("ca.pem is no cluster's authority")?;
+    let cluster = cluster_of(&read(&dir.join("ca.pem"))?).context("ca.pem is not a cluster CA")?;
     let authority = |name: &str| {
         let (certificate, key) = (
             dir.join(format!("{name}.pem")),

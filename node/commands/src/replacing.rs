@@ -149,13 +149,13 @@ pub(super) fn ask(lines: &[String], yes: bool) -> Result<bool, Failure> {
     let lines = lines.join("\n");
     let stdin = std::io::stdin();
     if !stdin.is_terminal() {
-        let says =
-            "nothing was changed: this command asks only at a terminal; with --yes it does not ask";
+        let says = "nothing was changed: confirmation needs a terminal; pass --yes to skip it";
         return Err(anyhow!("{lines}\n{says}").into());
     }
     say(&lines);
     let mut out = std::io::stderr();
-    out.write_all(b"Do it? [y/N] ").and_then(|()| out.flush())?;
+    out.write_all(b"Continue? [y/N] ")
+        .and_then(|()| out.flush())?;
     let mut answer = String::new();
     stdin.lock().take(100).read_line(&mut answer)?;
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))

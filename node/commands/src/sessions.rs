@@ -154,12 +154,12 @@ const COLUMNS: [Column<Session>; 6] = [
     ("USER", |one| cell(&one.user)),
     ("ADDRESS", |one| match &one.offline {
         // No browser has it.
-        Some(application) => cell(format!("application {application}")),
+        Some(application) => cell(format!("service {application}")),
         None => cell(&one.address),
     }),
-    ("SIGNED IN", |one| cell(&one.authenticated)),
+    ("LOGGED IN", |one| cell(&one.authenticated)),
     ("LAST USED", |one| cell(&one.last_used)),
-    ("APPLICATIONS", |one| cell(one.services)),
+    ("SERVICES", |one| cell(one.services)),
 ];
 
 fn list(found: &Sessions) -> Done {
@@ -169,7 +169,7 @@ fn list(found: &Sessions) -> Done {
     }
     print(&table::of(&columns, &found.sessions))?;
     if found.sessions.is_empty() {
-        say("no session fits");
+        say("no session matches");
     }
     if found.more {
         say("there are more; narrow the search or raise --limit");
@@ -233,7 +233,8 @@ fn end(handle: Option<&String>, which: &FilterArgs, node: &NodeArgs, json: bool)
     }
     if unconfirmed > 0 {
         say(&format!(
-            "not every node has confirmed {unconfirmed} of them; they end there as soon as it can be reached"
+            "not every node has confirmed {unconfirmed} of them; they end on the other nodes as \
+             soon as those can be reached"
         ));
     }
     if !missing.is_empty() {
@@ -252,7 +253,7 @@ fn end(handle: Option<&String>, which: &FilterArgs, node: &NodeArgs, json: bool)
             // No mistake: scripts end the sessions of people who have left.
             say(&match known {
                 Some(false) => format!(
-                    "nobody called {user} is signed in, and no source of accounts says that it has the name; look at the \
+                    "{user} is not logged in, and was not found in any account source; check the \
                      spelling"
                 ),
                 _ => format!("{user} has no such session"),

@@ -173,7 +173,8 @@ fn get(key: &str, asked: &NodeAndFormat) -> Done {
     let found = stored.into_iter().find(|one| one.key == key);
     let found = found.ok_or_else(|| {
         anyhow!(
-            "{key} is not set for the cluster; castor config show --running shows what is in force"
+            "{key} is not set for the cluster; castor config show --running shows the effective \
+             value"
         )
     })?;
     if asked.json {

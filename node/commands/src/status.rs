@@ -55,7 +55,7 @@ pub(super) fn run(args: &StatusArgs) -> Done {
 fn filling(bootstrap: &Bootstrap) -> String {
     if let Some(why) = bootstrap.explain_block() {
         return format!(
-            "waits: {why}. If the other nodes are gone for good, run `castor start-alone`\n"
+            "waiting: {why}. If the other nodes are permanently lost, run `castor start-alone`\n"
         );
     }
     let left = match bootstrap.seconds_left {
@@ -63,7 +63,7 @@ fn filling(bootstrap: &Bootstrap) -> String {
         None => "no estimate yet".to_owned(),
     };
     format!(
-        "filling from its peers: {} of {} shards, {} tickets in {} s, {left}\n",
+        "bootstrapping from peers: {} of {} shards, {} tickets in {} s, {left}\n",
         bootstrap.shards,
         bootstrap.shards_total,
         bootstrap.entries,
@@ -196,11 +196,12 @@ fn describe(status: &Status) -> String {
     }
     if status.upgrade.as_deref() == Some("open") {
         out.push_str(
-            "you can still go back to the previous release; `castor upgrade finish` ends the upgrade\n",
+            "you can still roll back to the previous release; `castor upgrade finish` ends the \
+             upgrade\n",
         );
     }
     if let Some(Some(seconds @ 1..)) = status.votes_on_codes_in_seconds {
-        out.push_str(&format!("votes on one-time codes in {seconds} s\n"));
+        out.push_str(&format!("joins the MFA quorum in {seconds} s\n"));
     }
     if let Some(bootstrap) = status.bootstrap.as_ref().filter(|one| !one.done) {
         out.push_str(&filling(bootstrap));
@@ -292,8 +293,8 @@ mod tests {
     #[test]
     fn a_node_that_does_not_vote_yet_says_so() {
         let of = |seconds: Value| shown(&json!({ "votes_on_codes_in_seconds": seconds }));
-        assert!(of(42.into()).contains("\nvotes on one-time codes in 42 s\n"));
-        assert!(!of(0.into()).contains("votes") && !of(Value::Null).contains("votes"));
+        assert!(of(42.into()).contains("\njoins the MFA quorum in 42 s\n"));
+        assert!(!of(0.into()).contains("joins") && !of(Value::Null).contains("joins"));
     }
 
     #[test]

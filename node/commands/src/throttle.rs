@@ -139,14 +139,15 @@ fn list(found: &Throttles) -> Done {
     let clients: BTreeSet<_> = clients.filter_map(|one| one.user.as_deref()).collect();
     for client in clients.into_iter().map(harmless) {
         say(&format!(
-            "{client} is an application, and its secret was wrong: compare it with castor oidc show {client}"
+            "{client} is an OIDC client that sent a wrong secret: compare it with castor oidc \
+             show {client}"
         ));
     }
     if found.more {
         say("there are more; narrow the search or raise --limit");
     }
     if found.enabled == Some(false) {
-        say("only codes of second factors are counted: authn.throttle.enabled is false");
+        say("only MFA codes are throttled: authn.throttle.enabled is false");
     }
     Ok(())
 }
@@ -154,7 +155,7 @@ fn list(found: &Throttles) -> Done {
 fn clear(pairs: &[(&'static str, Option<String>)], node: &NodeArgs, json: bool) -> Done {
     if pairs.iter().all(|(_, value)| value.is_none()) {
         return Err(Failure::Usage(
-            "say who: a handle, --user, --address or --all".to_owned(),
+            "say what to clear: a handle, --user, --address or --all".to_owned(),
         ));
     }
     let answer = Client::new(node)?.post("/admin/v1/throttles/clear", encode(pairs))?;
@@ -168,11 +169,11 @@ fn clear(pairs: &[(&'static str, Option<String>)], node: &NodeArgs, json: bool) 
         .iter()
         .any(|(name, value)| *name == "handle" && value.is_some());
     if !by_handle && cleared == 0 {
-        say("nothing was counted for them; castor throttle list --all shows everything that is");
+        say("no failed attempts match; castor throttle list --all shows all entries");
     }
     if by_handle && cleared == 0 {
         return Err(anyhow::anyhow!(
-            "there is nothing with this handle; castor throttle list shows the handles"
+            "no entry has this handle; castor throttle list shows the handles"
         )
         .into());
     }

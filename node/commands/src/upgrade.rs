@@ -35,6 +35,6 @@ pub(super) fn run(args: &UpgradeArgs) -> Done {
     if *json {
         return print_json(&answer);
     }
-    say("the upgrade is finished; the other nodes are told by gossip");
+    say("the upgrade is finished; the other nodes will follow within seconds");
     Ok(())
 }

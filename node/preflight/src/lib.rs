@@ -302,8 +302,8 @@ fn people_without_mail(config: &Config) -> Option<String> {
     let mut directories = config.authn.ldap.0.iter();
     let without = directories.find(|one| is_sure && !one.attributes.iter().any(is_it))?;
     Some(format!(
-        "authn.ldap ({}): attributes: lacks {wanted}, so nobody there gets mail; add it, or name another in \
-         mail.attribute",
+        "authn.ldap ({}): attributes: lacks {wanted}, so its users get no email; add it, or name \
+         another in mail.attribute",
         without.name
     ))
 }
@@ -467,7 +467,7 @@ fn read_pem(key: &str, path: &Path) -> Result<zeroize::Zeroizing<String>, String
 
 fn describe_unreadable(key: &str, path: &Path, error: &std::io::Error) -> String {
     let remedy = match error.kind() {
-        std::io::ErrorKind::NotFound => "make it with `castor pki`, or name another file",
+        std::io::ErrorKind::NotFound => "create it with `castor pki`, or name another file",
         std::io::ErrorKind::PermissionDenied => "make it readable for the service",
         _ => "name another file",
     };

@@ -223,7 +223,7 @@ fn the_doctor_asks_the_federation_of_a_member() {
     assert!(member.points(&[], "wrong").contains(&11));
 
     *member.published.lock().unwrap() = Some(empty_copy("sp"));
-    assert!(member.doctor().contains("Services refuse every sign-in"));
+    assert!(member.doctor().contains("Services refuse every login"));
     let named = ["--copy", &member.mdq, "--certificate", &certificate];
     assert!(member.points(&named, "wrong").contains(&16));
     // With this certificate no service of the federation would be known.

@@ -88,7 +88,7 @@ fn an_application_without_its_metadata_is_named_and_keeps_no_node_from_starting(
     let check = castor(&["config", "check", "--config", plan.config()]);
     assert_eq!(check.code, 0, "{}", check.err);
     assert!(
-        check.out.contains("nobody can sign in to 1 application"),
+        check.out.contains("logins to 1 service are refused"),
         "{}",
         check.out
     );

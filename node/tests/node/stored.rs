@@ -231,13 +231,13 @@ fn an_import_replaces_no_other_definition_unasked() {
     let preview = operator.get(&["services", "import", &folder, "--dry-run"]);
     assert!(preview.contains("same"), "{preview}");
     let again = operator.run(&["services", "import", &folder]);
-    assert!(again.out.contains("1 as before"), "{again:?}");
+    assert!(again.out.contains("1 unchanged"), "{again:?}");
     assert!(!again.err.contains("away"), "no node uses it: {again:?}");
     // Another form of the same.
     let text = definition(7001, "Wiki", "wiki").to_string();
     operator.house.write("exported/Wiki-7001.json", &text);
     let again = operator.get(&["services", "import", &folder]);
-    assert!(again.contains("1 as before"), "{again}");
+    assert!(again.contains("1 unchanged"), "{again}");
 
     let other = definition(7001, "Payroll", "payroll").to_string();
     operator.house.write("exported/Wiki-7001.json", &other);
@@ -355,7 +355,7 @@ fn a_trial_shows_the_name_that_an_application_really_gets() {
     for more in [&["--dry-run"][..], &[]] {
         let said = operator.run(&[&["saml", "import-ids", &file], more].concat());
         assert_eq!(said.code, 0, "{said:?}");
-        assert!(said.err.contains("2 of 3 people"), "{said:?}");
+        assert!(said.err.contains("2 of 3 users"), "{said:?}");
     }
     assert_eq!(trial(), called("id-of-casuser"));
 }
@@ -370,7 +370,7 @@ fn the_second_of_two_editors_is_told_of_the_first() {
         castor_with_input(&[&socket, more].concat(), text)
     };
     let same = put(&printed, &[]);
-    assert!(same.out.contains("1 as before"), "{same:?}");
+    assert!(same.out.contains("1 unchanged"), "{same:?}");
     let first = put(&printed.replace("Wiki", "Handbook"), &[]);
     assert_eq!(first.code, 0, "{first:?}");
     // Whoever goes on editing the same text undoes nothing.

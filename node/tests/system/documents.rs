@@ -142,7 +142,7 @@ fn of_two_edits_in_a_divided_cluster_one_is_in_force_and_the_other_is_named() {
         );
         let history = run(&demo, node, &["services", "history", "7001"]);
         assert!(names.contains("There"), "the later one: {history}");
-        assert!(says.contains("not in force"), "{says}");
+        assert!(says.contains("was overwritten"), "{says}");
     }
     until_both_are_named(&demo, &twins);
 }

@@ -98,7 +98,7 @@ struct Said {
     person: Option<Principal>,
 }
 
-const NOBODY: &str = "nobody has this name";
+const NOBODY: &str = "no such user";
 
 /// The answers of all handlers.
 #[derive(Default)]
@@ -238,8 +238,7 @@ async fn ask_all(
             }
             if taken {
                 said.person = None;
-                let says =
-                    format!(", but {id} is the name of another person in an earlier handler");
+                let says = format!(", but {id} is the name of another user in an earlier handler");
                 said.outcome.push_str(&says);
             }
         }
@@ -251,10 +250,10 @@ async fn ask_all(
         for source in sources.iter().filter(|source| source.is_for(handler)) {
             let lacks = source
                 .lacks(&person)
-                .map(|name| format!("is not asked: the person has no attribute for {{{name}}}"));
+                .map(|name| format!("skipped: the user has no attribute for {{{name}}}"));
             let outcome = match source.add_to(&mut person).await.map(|added| added.count) {
                 Ok(0) if lacks.is_some() => lacks.unwrap_or_default(),
-                Ok(0) => "has no attributes of this person".to_owned(),
+                Ok(0) => "has no attributes for this user".to_owned(),
                 Ok(number) => format!("has {number} attributes"),
                 Err(error) => {
                     report.lacks_source |= !source.is_optional();
@@ -286,10 +285,10 @@ async fn ask_file(
         return match users.person(name.trim()) {
             Some(person) => said("found", Some(person)),
             None if users.is_disabled(name.trim()) => {
-                said("found, but disabled: nobody can sign in with it", None)
+                said("found, but disabled: the user cannot log in", None)
             }
             None if users.knows(name.trim()).await == Some(true) => said(
-                "found, but cannot sign in: castor config check says what is wrong with the entry",
+                "found, but cannot log in: castor config check shows what is wrong with the entry",
                 None,
             ),
             None => said(NOBODY, None),
@@ -322,7 +321,7 @@ async fn ask(of: &LdapAuthenticator, name: &str, password: Option<&Zeroizing<Str
     let (outcome, is_good, person) = match password {
         None if !of.directory().may_search() => {
             let says =
-                "people are found with their password only, as there is no bind_dn: try --password";
+                "without bind_dn, a user can be looked up only with their password: try --password";
             (says.to_owned(), false, None)
         }
         None => match of.directory().look_up(name).await {
@@ -383,16 +382,19 @@ impl Report {
     fn refusal(&self, name: &str) -> Option<String> {
         match (&self.person, &self.application) {
             (None, _) if self.handlers.iter().any(|said| said.is_silent) => Some(format!(
-                "{name} cannot sign in with what the configuration says, which this command tests. A running node that has refused \
-                 a change goes on with its earlier directories: castor status says so"
+                "{name} cannot log in with the configuration that this command has read. A \
+                 running node that rejected a change still uses its previous directories: see \
+                 castor status"
             )),
-            (None, _) => Some(format!("{name} cannot sign in")),
+            (None, _) => Some(format!("{name} cannot log in")),
             _ if !self.unusable.is_empty() => Some(
-                "no node starts while a directory or a source cannot be asked: see above"
+                "no node will start while a directory or an attribute source is unusable: see \
+                 above"
                     .to_owned(),
             ),
             _ if self.lacks_source => Some(format!(
-                "{name} cannot sign in while a source of attributes does not answer; with optional = true they can"
+                "{name} cannot log in while an attribute source does not answer; set optional = \
+                 true to allow it"
             )),
             (Some(_), Some((_, found))) => find::refusal(found),
             (Some(_), None) => None,
@@ -436,7 +438,7 @@ impl Report {
             }
         }
         for why in &self.unusable {
-            let _ = writeln!(out, "not asked: {}", harmless(why));
+            let _ = writeln!(out, "not queried: {}", harmless(why));
         }
         for (source, outcome) in &self.sources {
             let _ = writeln!(out, "{source}: {}", harmless(outcome));
@@ -475,7 +477,7 @@ mod tests {
             };
             report.refusal("ada").unwrap()
         };
-        assert_eq!(refusal(false), "ada cannot sign in");
+        assert_eq!(refusal(false), "ada cannot log in");
         let says = refusal(true);
         assert!(
             says.contains("A running node") && says.contains("castor status"),

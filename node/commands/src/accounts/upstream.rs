@@ -41,17 +41,17 @@ pub(super) fn run(args: &TestArgs, config: &Config, name: &str, url: Option<&Ser
         encode(&provider.name)
     );
     say(&format!(
-        "{} must allow the return address {}",
+        "{} must allow the redirect URL {}",
         provider.name, provider.return_url
     ));
     if let Some(why) = &provider.problem {
         say(&format!(
-            "what it publishes cannot be fetched or used: {}",
+            "cannot fetch or use the IdP's metadata: {}",
             harmless(why)
         ));
     }
     say(&format!(
-        "open this link in a browser, and sign in there:\n{link}"
+        "open this link in a browser, and log in there:\n{link}"
     ));
     let trial = wait(&client, &id, provider)?;
     let application = match person(&trial, &provider.name) {
@@ -81,7 +81,7 @@ pub(super) fn run(args: &TestArgs, config: &Config, name: &str, url: Option<&Ser
     let refusal = match (&trial.user, &application) {
         (None, _) => {
             let why = trial.failure.as_deref().unwrap_or_default();
-            Some(format!("nobody would be signed in: {why}"))
+            Some(format!("the login would fail: {why}"))
         }
         (Some(_), Some((_, found))) => find::refusal(found),
         (Some(_), None) => None,
@@ -95,18 +95,20 @@ fn named<'a>(list: &'a UpstreamList, name: &str) -> Result<&'a UpstreamState, Fa
     let Some(provider) = all.iter().find(|one| one.name.eq_ignore_ascii_case(name)) else {
         let names: Vec<&str> = all.iter().map(|one| one.name.as_str()).collect();
         let known = match names.as_slice() {
-            [] => "the node has none: add [[authn.upstream]], and see whether castor status says that the file is refused".to_owned(),
+            [] => "the node has none: add [[authn.upstream]], and check in castor status that the \
+                 file was not rejected"
+                .to_owned(),
             names => format!("the node has {}", names.join(", ")),
         };
         return Err(Failure::Usage(format!(
-            "no provider is called {}; {known}",
+            "no external IdP is named {}; {known}",
             harmless(name)
         )));
     };
     match list.older_nodes.join(" and ") {
         nodes if nodes.is_empty() => Ok(provider),
         nodes => Err(anyhow!(
-            "nobody is sent to a provider before all nodes run this release; upgrade {nodes}"
+            "external IdPs cannot be used until all nodes run this release; upgrade {nodes}"
         )
         .into()),
     }
@@ -123,14 +125,14 @@ fn wait(client: &Client, id: &str, provider: &UpstreamState) -> anyhow::Result<U
         let left = MINUTES.saturating_sub(began.elapsed().as_secs() / 60);
         if left == 0 {
             bail!(
-                "no answer has come in {MINUTES} minutes. If the provider has shown an error, compare the client id and the \
-                 return address {} with its settings",
+                "no response within {MINUTES} minutes. If the IdP showed an error, compare the \
+                 client id and the redirect URL {} with its settings",
                 provider.return_url
             );
         }
         if announced.replace(left) != Some(left) {
             say(&format!(
-                "waiting for the answer, {left} min more; Ctrl-C ends this"
+                "waiting for the IdP's response, {left} min left; press Ctrl-C to cancel"
             ));
         }
         let pause = async { tokio::time::sleep(PAUSE).await };

@@ -50,7 +50,7 @@ pub(super) fn read_all(files: &[PathBuf], take: &mut dyn FnMut(Line<'_>)) -> Res
         let mut reader = BufReader::with_capacity(1 << 18, file);
         if reader.fill_buf().is_ok_and(is_compressed) {
             return Err(Failure::Usage(format!(
-                "{shown} is compressed; unpack it on the way: zcat -f … | castor audit report … /dev/stdin"
+                "{shown} is compressed; use a pipe: zcat -f … | castor audit report … /dev/stdin"
             )));
         }
         read(&mut reader, take, &mut progress).with_context(|| format!("cannot read {shown}"))?;

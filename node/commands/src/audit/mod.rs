@@ -168,7 +168,7 @@ impl Filter {
         let known = |name: &String| Action::ALL.iter().any(|(a, _)| a.name() == name);
         let actions: Vec<String> = actions.iter().map(|a| a.to_ascii_uppercase()).collect();
         match actions.iter().find(|name| !known(name)) {
-            Some(name) => Err(Failure::Usage(format!("no action is called {name}"))),
+            Some(name) => Err(Failure::Usage(format!("no audit action is named {name}"))),
             None => Ok(Self { actions, who }),
         }
     }

@@ -159,8 +159,8 @@ pub(super) fn warnings(tally: &Tally) -> Vec<String> {
     if tally.nodes_more > 0 {
         says.push(counted(
             tally.nodes_more,
-            "event is of a node beyond the first 64",
-            "events are of nodes beyond the first 64",
+            "event is from a node beyond the first 64",
+            "events are from nodes beyond the first 64",
         ));
     }
     says

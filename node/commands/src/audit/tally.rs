@@ -100,7 +100,7 @@ impl Tally {
         };
         for name in expected {
             if NodeName::parse(name).is_err() {
-                return Err(format!("--node {name:?} is not the name of a node"));
+                return Err(format!("--node {name:?} is not a valid node name"));
             }
             tally.node(name);
         }

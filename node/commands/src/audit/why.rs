@@ -69,23 +69,22 @@ pub(super) fn run(args: &WhyArgs) -> Done {
     match (found.refusals.is_empty(), &args.reference) {
         (false, _) => Ok(()),
         (true, None) if args.attributes => {
-            say("no such sign-in since the nodes have started");
+            say("no matching login since the nodes started");
             Ok(())
         }
         (true, None) => {
-            say("no such refusal since the nodes have started");
+            say("no matching refusal since the nodes started");
             Ok(())
         }
-        (true, Some(_)) => Err(anyhow::anyhow!(
-            "nothing with this reference was refused since the nodes have started"
-        )
-        .into()),
+        (true, Some(_)) => {
+            Err(anyhow::anyhow!("no refusal with this reference since the nodes started").into())
+        }
     }
 }
 
 /// A refusal in a few lines.
 fn shown(refusal: &Refusal) -> String {
-    let person = refusal.person.as_deref().unwrap_or("somebody");
+    let person = refusal.person.as_deref().unwrap_or("unknown user");
     let mut lines = vec![format!("{} on {}: {person}", refusal.when, refusal.node)];
     if let (Some(first), Some(url)) = (lines.first_mut(), &refusal.application) {
         first.push_str(&format!(" at {url}"));

@@ -44,7 +44,8 @@ pub(super) fn seal(backup: &Backup, passphrase: &str, rng: &Rng) -> anyhow::Resu
         base64url::encode(&salt),
         base64url::encode(&nonce)
     );
-    let key = password::key_of(passphrase, &salt).context("no key for this passphrase")?;
+    let key =
+        password::key_of(passphrase, &salt).context("cannot derive a key from this passphrase")?;
     let mut text = serde_json::to_vec(backup)?;
     let tag = aead::seal_in_place(&key, &nonce, head.as_bytes(), &mut text)?;
     Ok([head.as_bytes(), &text, &tag].concat())
@@ -60,14 +61,14 @@ pub(super) fn open(bytes: &[u8], passphrase: &str) -> anyhow::Result<Backup> {
         .split(' ');
     let words: Vec<&str> = words.collect();
     let [MARK, salt, nonce] = *words.as_slice() else {
-        bail!("this is no backup that this release can read");
+        bail!("this is not a backup that this release can read");
     };
     let nonce = base64url::decode(nonce).and_then(|nonce| aead::Nonce::try_from(nonce).ok());
     let (Some(salt), Some(nonce)) = (base64url::decode(salt), nonce) else {
         bail!("the first line of the backup is damaged");
     };
     let Some((sealed, tag)) = sealed.split_last_chunk::<TAG_BYTES>() else {
-        bail!("the backup is cut off");
+        bail!("the backup is truncated");
     };
     let key =
         password::key_of(passphrase, &salt).context("the first line of the backup is damaged")?;
@@ -75,7 +76,7 @@ pub(super) fn open(bytes: &[u8], passphrase: &str) -> anyhow::Result<Backup> {
     if !aead::open_in_place(&key, &nonce, head, &mut text, tag) {
         bail!("the passphrase is wrong, or the backup is damaged");
     }
-    serde_json::from_slice(&text).context("the backup has another content than this release knows")
+    serde_json::from_slice(&text).context("this release cannot read the content of the backup")
 }
 
 #[cfg(test)]
@@ -97,8 +98,8 @@ mod tests {
         );
         let says = |bytes: &[u8], passphrase| open(bytes, passphrase).unwrap_err().to_string();
         assert!(says(&sealed, "wrong horse").contains("passphrase"));
-        assert!(says(b"hello\n", "correct horse").contains("no backup"));
-        assert!(says(&sealed[..80], "correct horse").contains("cut off"));
+        assert!(says(b"hello\n", "correct horse").contains("not a backup"));
+        assert!(says(&sealed[..80], "correct horse").contains("truncated"));
         let mut changed = sealed.clone();
         *changed.last_mut().unwrap() ^= 1;
         assert!(says(&changed, "correct horse").contains("damaged"));

@@ -177,7 +177,7 @@ fn passphrase(sealed: &Sealed, is_new: bool) -> Result<Zeroizing<String>, Failur
 fn create(file: &Path, setup: Option<&Path>, sealed: &Sealed, node: &NodeArgs) -> Done {
     let answer = Client::new(node)?.get("/admin/v1/backup")?;
     let given: backup::Backup =
-        serde_json::from_value(answer).context("the node gave no backup")?;
+        serde_json::from_value(answer).context("the node returned no backup")?;
     let mut backup = Backup {
         cluster: given.cluster,
         when: given.when,
@@ -205,9 +205,9 @@ fn create(file: &Path, setup: Option<&Path>, sealed: &Sealed, node: &NodeArgs) -
     files::write(file, &sealed, PRIVATE)?;
     let documents = count_of(documents(&backup).len(), "document", "documents");
     let authority = if backup.authority.is_empty() {
-        "without the authority"
+        "without the cluster CA"
     } else {
-        "with the authority"
+        "with the cluster CA"
     };
     print(&format!(
         "{documents} and the key ring written to {}, {authority}\n",
@@ -260,7 +260,9 @@ fn verify(backup: &Backup, json: bool) -> Done {
     let ring = KeyRing::parse(&backup.ring).context("the key ring of the backup")?;
     let closed = unopened(&versions.collect::<Vec<_>>(), &ring);
     if closed > 0 {
-        return Err(anyhow!("{closed} secrets do not open with the keys of the backup").into());
+        return Err(
+            anyhow!("{closed} secrets cannot be decrypted with the keys of the backup").into(),
+        );
     }
     let documents = documents(backup);
     let count = |kind: &str| documents.keys().filter(|id| id.kind == kind).count();
@@ -298,8 +300,9 @@ fn verify(backup: &Backup, json: bool) -> Done {
         "yes"
     };
     print(&format!(
-        "cluster    {}\nmade       {when}\nservices   {services}\nsettings   {settings}\n\
-         SAML keys  {saml_keys}\nfactors    {factors}\nversions   {}\nkey ring   yes\nauthority  {authority}\n",
+        "cluster    {}\ncreated    {when}\nservices   {services}\nsettings   {settings}\nSAML \
+         keys  {saml_keys}\nfactors    {factors}\nversions   {}\nkey ring   yes\nCA         \
+         {authority}\n",
         backup.cluster,
         backup.versions.len(),
     ))
@@ -356,14 +359,14 @@ fn restore(backup: &Backup, args: &RestoreArgs) -> Done {
 fn told_kept(count: usize) -> String {
     let documents = count_of(count, "document", "documents");
     format!(
-        "kept: {documents} about second factors. People have set up, changed or removed these here, and a lost phone must not count \
-         again. --dry-run shows whose they are"
+        "kept: {documents} about second factors. Users have enrolled, changed or removed these in \
+         this cluster, and a restore must not reactivate a lost phone. --dry-run lists the users"
     )
 }
 
 fn restore_authority(backup: &Backup, setup: &Path, force: bool) -> Done {
     if backup.authority.is_empty() {
-        return Err(anyhow!("the backup has no authority: it was made without --setup").into());
+        return Err(anyhow!("the backup has no cluster CA: it was made without --setup").into());
     }
     let folder = setup.join("authority");
     std::fs::create_dir_all(&folder)?;

@@ -114,7 +114,11 @@ impl Exported {
             Ok(())
         });
         if let Err(why) = taken {
-            let what = if is_key { "a security key" } else { "an app" };
+            let what = if is_key {
+                "a security key"
+            } else {
+                "a TOTP app"
+            };
             let of = match user {
                 "" => String::new(),
                 user => format!(", {what} of {}", harmless(user)),
@@ -129,8 +133,11 @@ impl Person {
     fn add_key(&mut self, key: Value) -> Result<(), String> {
         let first = self.keys.first().unwrap_or(&key);
         if first["handle"] != key["handle"] {
-            return Err("it calls the person by another userIdentity.id than the first key: it has to be registered anew"
-                .to_owned());
+            return Err(
+                "its userIdentity.id differs from that of the user's first key: the user must \
+                 register it again"
+                    .to_owned(),
+            );
         }
         self.keys.push(key);
         Ok(())
@@ -146,14 +153,15 @@ fn app(device: &Value) -> Result<Value, String> {
     let secret = text(&device["secretKey"]);
     if device["records"].is_string() {
         return Err(
-            "it is from a database, where devices can be encrypted: take them from the actuator endpoint \
-             webAuthnDevices/export"
+            "it is from a database, where devices can be encrypted: export them from the actuator \
+             endpoint webAuthnDevices/export"
                 .to_owned(),
         );
     }
     if secret.contains('.') {
         return Err(
-            "its secretKey is encrypted: take it from gauthCredentialRepository/export".to_owned(),
+            "its secretKey is encrypted: export it from gauthCredentialRepository/export"
+                .to_owned(),
         );
     }
     Secret::read(secret).map_err(|error| format!("its secretKey {error}"))?;
@@ -220,7 +228,7 @@ fn devices(path: &Path) -> anyhow::Result<Vec<Value>> {
         ));
     }
     let value = serde_json::from_str::<Value>(&decode(&bytes)?);
-    let value = value.context("it is no JSON")?;
+    let value = value.context("it is not JSON")?;
     let mut devices = Vec::new();
     collect(value, DEPTH_MAX, &mut devices);
     match devices.len() {

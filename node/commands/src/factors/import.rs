@@ -55,8 +55,9 @@ pub(super) fn run(args: &ImportArgs) -> Done {
     let mut found = Exported::read(&args.files)?;
     if found.has_keys() && args.key_host.is_none() {
         return Err(Failure::Usage(
-            "there are security keys, which work only for the host that they were made for: name it with --key-host. It is \
-             cas.authn.mfa.web-authn.core.relying-party-id in the properties of Apereo CAS"
+            "the export has security keys, which work only for the host that they were registered \
+             for: pass it with --key-host. It is cas.authn.mfa.web-authn.core.relying-party-id in \
+             the properties of Apereo CAS"
                 .to_owned(),
         ));
     }
@@ -75,7 +76,9 @@ pub(super) fn run(args: &ImportArgs) -> Done {
             .extend(some.refused.iter().map(|why| harmless(why)));
         kept.extend(some.known.iter().map(|name| {
             let name = harmless(name);
-            format!("{name}: has, or had, a second factor here, which stays as it is")
+            format!(
+                "{name}: skipped, because the user already has or had a second factor in Castor"
+            )
         }));
     }
     if args.json {
@@ -89,17 +92,17 @@ pub(super) fn run(args: &ImportArgs) -> Done {
         let said = kept.iter().chain(&found.refused);
         said.for_each(|why| say(why));
         let verb = if args.dry_run {
-            "would be taken"
+            "would be imported"
         } else {
-            "taken"
+            "imported"
         };
         print(&format!(
             "second factors of {} {verb}\n",
-            count_of(taken, "person", "people")
+            count_of(taken, "user", "users")
         ))?;
     }
     match found.refused.len() {
         0 => Ok(()),
-        refused => Err(anyhow!("not taken: {refused}").into()),
+        refused => Err(anyhow!("not imported: {refused}").into()),
     }
 }

@@ -163,11 +163,11 @@ const COLUMNS: [Column<Person>; 6] = [
 fn list(found: &People) -> Done {
     print(&table::of(&COLUMNS, &found.people))?;
     if found.total > found.people.len() {
-        say(&format!("{} people in all; raise --limit", found.total));
+        say(&format!("{} users in total; raise --limit", found.total));
     }
     if found.unreadable > 0 {
         say(&format!(
-            "{} records cannot be opened: castor status says which keys this node lacks",
+            "{} records cannot be decrypted: castor status shows which keys this node lacks",
             found.unreadable
         ));
     }
@@ -200,29 +200,29 @@ fn notes(person: &Person) -> Vec<String> {
         _ => {}
     }
     if person.codes_off {
-        notes.push("codes are off after too many wrong ones".to_owned());
+        notes.push("one-time codes are locked after too many failed attempts".to_owned());
     }
     if person.needs_pass {
         let name = harmless(&person.user);
         notes.push(format!(
-            "needs a pass for the next factor: castor factors reset {name}"
+            "needs a bypass code to enroll a new factor: castor factors reset {name}"
         ));
     } else if let Some(until) = &person.pass_until {
         let until = moment(until);
         notes.push(format!(
-            "removed; the pass for the next factor is good until {until}"
+            "removed; the bypass code to enroll a new factor is valid until {until}"
         ));
     }
     if let Some(DayPass { until, uses, .. }) = &person.day_pass {
         let until = moment(until);
         notes.push(format!(
-            "a pass for a day is good until {until}, used {uses} times"
+            "a one-day bypass code is valid until {until}, used {uses} times"
         ));
     }
     if let Some(by) = &person.reset_wanted_by {
         let by = harmless(by);
         notes.push(format!(
-            "{by} wants a reset, which a second operator must confirm"
+            "{by} has requested a reset, which a second operator must confirm"
         ));
     }
     notes
@@ -256,7 +256,7 @@ fn reset((name, force): (&str, bool), node: &NodeArgs, json: bool) -> Done {
     let account = account.unwrap_or_else(|| "the page /account of Castor".to_owned());
     print(&given(
         &done.pass,
-        &format!("opens {account}, and types it there after the password, in place of a code"),
+        &format!("opens {account}, and enters this bypass code after the password"),
     ))?;
     tell_of_left(done.sessions_left, name);
     Ok(())
@@ -282,7 +282,7 @@ fn pass((name, end): (&str, bool), node: &NodeArgs, json: bool) -> Done {
     };
     print(&given(
         &pass,
-        "types it after the password, in place of a code, as often as needed",
+        "enters this bypass code after the password, as often as needed",
     ))
 }
 
@@ -290,12 +290,12 @@ fn pass((name, end): (&str, bool), node: &NodeArgs, json: bool) -> Done {
 fn told_end(was_there: bool, sessions: Option<usize>) -> String {
     let sessions = sessions.map(|count| count_of(count, "session", "sessions"));
     match (was_there, sessions) {
-        (true, Some(sessions)) => format!("ended, with {sessions} that began with it\n"),
-        (true, None) => "ended\n".to_owned(),
+        (true, Some(sessions)) => format!("revoked; ended {sessions} that began with it\n"),
+        (true, None) => "revoked\n".to_owned(),
         (false, Some(sessions)) => {
-            format!("there was none; ended {sessions} that began with an earlier one\n")
+            format!("no bypass code to revoke; ended {sessions} that began with an earlier one\n")
         }
-        (false, None) => "there was none\n".to_owned(),
+        (false, None) => "no bypass code to revoke\n".to_owned(),
     }
 }
 
@@ -303,7 +303,7 @@ fn told_end(was_there: bool, sessions: Option<usize>) -> String {
 fn given(given: &Pass, does: &str) -> String {
     let user = harmless(&given.user);
     format!(
-        "{}\ngood until {}, for {user}\n{user} {does}\n",
+        "{}\nvalid until {}, for {user}\n{user} {does}\n",
         given.pass,
         moment(&given.until),
     )
@@ -321,8 +321,8 @@ fn tell_of_left(sessions_left: bool, name: &str) {
 fn waiting(waits: Option<Waits>) -> String {
     let by = waits.map_or_else(|| "-".to_owned(), |waits| harmless(&waits.wanted_by));
     format!(
-        "nothing has changed yet: {by} has asked for it, and an operator with another name has to do the same within a day, \
-         here or in the console\n"
+        "nothing has changed yet: {by} has requested it, and a second operator must do the same \
+         within a day, here or in the console\n"
     )
 }
 
@@ -335,10 +335,14 @@ mod tests {
     #[test]
     fn a_repeated_end_tells_of_the_sessions_that_it_has_ended() {
         for (was_there, sessions, says) in [
-            (true, Some(1), "ended, with 1 session that"),
-            (false, Some(2), "there was none; ended 2 sessions that"),
-            (true, None, "ended\n"),
-            (false, None, "there was none\n"),
+            (true, Some(1), "revoked; ended 1 session that"),
+            (
+                false,
+                Some(2),
+                "no bypass code to revoke; ended 2 sessions that",
+            ),
+            (true, None, "revoked\n"),
+            (false, None, "no bypass code to revoke\n"),
         ] {
             let text = told_end(was_there, sessions);
             assert!(text.starts_with(says), "{text}");
@@ -356,7 +360,7 @@ mod tests {
         };
         for (known, says) in [
             (json!(true), "known, without a second factor"),
-            (json!(false), "nobody has this name"),
+            (json!(false), "no such user"),
             (Value::Null, "cannot look it up"),
         ] {
             let text = with("known", known);

@@ -54,7 +54,7 @@ pub(super) fn relocate(args: &MoveArgs) -> Done {
         return print_json(&answer);
     }
     let [old, new] = [&args.old, &args.new].map(|name| harmless(name));
-    print(&format!("the second factors of {old} are those of {new}\n"))
+    print(&format!("moved the second factors of {old} to {new}\n"))
 }
 
 /// What `clean` and `rebind` have in common.
@@ -190,21 +190,22 @@ impl Owners {
         for (old, new) in self.renamed() {
             let (old, new) = (harmless(old), harmless(new));
             say(&format!(
-                "{old} is {new} today: the second factors follow at the next sign-in"
+                "{old} was renamed to {new}: the second factors move at the next login"
             ));
         }
         for (name, source) in self.unasked() {
             let (name, source) = (harmless(name), harmless(source));
             say(&format!(
-                "{name} stays: the source {source}, which knew this person, is not in the configuration of this node. \
-                 If it is gone for good, run castor factors reset {name}"
+                "{name} is kept: the user's account source {source} is not configured on this \
+                 node. If it was removed permanently, run castor factors reset {name}"
             ));
         }
         for name in self.without_id(meant) {
             let name = harmless(&name);
             say(&format!(
-                "{name} stays: no source knows this name, but the person may have another one. Run castor factors move \
-                 {name} with the new name, or castor factors clean --without-id"
+                "{name} is kept: no account source has this name, but the user may have been \
+                 renamed. Run castor factors move {name} with the new name, or castor factors \
+                 clean --without-id"
             ));
         }
     }
@@ -238,21 +239,22 @@ pub(super) fn clean(args: &CleanArgs) -> Done {
     let read = |answer: &Value| Ok(read_answer::<Cleaned>(answer)?.removed);
     let removed = factors.change(&client, args, (gone, "factors/clean"), read)?;
     let forgotten = consents.change(&client, args, (gone, "consents/clean"), read)?;
-    let why = "known to no directory and no users file";
+    let why = "not found in any directory or users file";
     let more = json!({ "consents_removed": forgotten });
     factors.report(args, (gone, "removed", why), &removed, more)?;
     if !args.json && consents.looked_at > 0 {
         let verb = if args.dry_run { "would be " } else { "" };
         let (people, of) = (
-            count_of(forgotten.len(), "person", "people"),
+            count_of(forgotten.len(), "user", "users"),
             consents.looked_at,
         );
         say(&format!(
-            "the consents of {people} of {of} {verb}removed: they have left, or have another name. --json names them"
+            "the consents of {people} of {of} {verb}removed: they have left or were renamed. \
+             --json lists them"
         ));
     }
-    factors.doubt(args, gone, "people")?;
-    consents.doubt(args, gone, "people with consents")
+    factors.doubt(args, gone, "users")?;
+    consents.doubt(args, gone, "users with consents")
 }
 
 pub(super) fn rebind(args: &RebindArgs) -> Done {
@@ -260,9 +262,9 @@ pub(super) fn rebind(args: &RebindArgs) -> Done {
     let (owners, others) = (Owners::ask(&client, "factors")?, &[Owner::Other][..]);
     let read = |answer: &Value| Ok(read_answer::<Rebound>(answer)?.rebound);
     let rebound = owners.change(&client, args, (others, "factors/rebind"), read)?;
-    let why = "the same people with other ids";
+    let why = "the same users with new ids";
     owners.report(args, (others, "rebound", why), &rebound, json!({}))?;
-    owners.doubt(args, others, "people")
+    owners.doubt(args, others, "users")
 }
 
 impl Owners {
@@ -312,7 +314,7 @@ impl Owners {
         }
         self.tell_of_others(which);
         let verb = if args.dry_run { "would be " } else { "" };
-        let (people, of) = (count_of(changed.len(), "person", "people"), self.looked_at);
+        let (people, of) = (count_of(changed.len(), "user", "users"), self.looked_at);
         say(&format!("{people} of {of} {verb}{done}: {why}"));
         Ok(())
     }
@@ -324,7 +326,8 @@ impl Owners {
         }
         let (meant, of) = (self.names(which).len(), self.looked_at);
         Err(anyhow!(
-            "{meant} of {of} {people} are meant, which is a lot for a directory: look at them with --dry-run, and repeat with --many"
+            "this would affect {meant} of {of} {people}, which is unusually many: review them \
+             with --dry-run, and repeat with --many"
         )
         .into())
     }

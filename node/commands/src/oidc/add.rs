@@ -69,7 +69,7 @@ struct Words {
 fn applications() -> impl clap::builder::TypedValueParser<Value = &'static Application> {
     let names = APPLICATIONS.iter().map(|one| one.name);
     PossibleValuesParser::new(names)
-        .try_map(|name| Application::find(&name).ok_or("is no application that Castor knows"))
+        .try_map(|name| Application::find(&name).ok_or("is not an application that Castor knows"))
 }
 
 pub(super) fn add(args: &AddArgs) -> Done {
@@ -82,7 +82,7 @@ pub(super) fn add(args: &AddArgs) -> Done {
     for uri in &uris {
         let checked = connect::check(uri);
         checked.map_err(|error| {
-            let such = application.map(|one| format!(". Give an address such as {}", one.example));
+            let such = application.map(|one| format!(". Give a URL such as {}", one.example));
             Failure::Usage(format!(
                 "{}: {error}{}",
                 harmless(uri),
@@ -117,7 +117,7 @@ pub(super) fn add(args: &AddArgs) -> Done {
     };
     let made = definition.examine().service;
     let made = made.and_then(|service| connect::client(&service));
-    let made = made.ok_or_else(|| anyhow!("{name} cannot be the name of an application"))?;
+    let made = made.ok_or_else(|| anyhow!("{name} is not a valid service name"))?;
     let change = Change {
         key: definition.key.clone(),
         content: Some(definition.text.to_string()),
@@ -160,8 +160,9 @@ fn warning(found: &MissingClaims) -> Option<String> {
         names => names.join(", "),
     };
     Some(format!(
-        "warning: the application will not get {}: nobody has an attribute for that{unless}. Known attributes: {known}. \
-         Correct allowedAttributes in the definition, or name the attribute in oidc.claims",
+        "warning: the client will not receive {}: no user has a matching attribute{unless}. Known \
+         attributes: {known}. Correct allowedAttributes in the definition, or map the attribute \
+         in oidc.claims",
         found.missing.join(", ")
     ))
 }
@@ -178,10 +179,13 @@ pub(super) fn show(args: &ShowArgs) -> Done {
 fn provider(client: &Client) -> Result<OidcAddresses, Failure> {
     let provider: OidcProvider = read_answer(&client.get(&format!("{PATH}/provider"))?)?;
     if !provider.signs {
-        say("before people can sign in there: castor oidc keys init");
+        say("before users can log in, run: castor oidc keys init");
     }
     let addresses = provider.addresses.ok_or_else(|| {
-        anyhow!("applications need the address of Castor. First run: castor settings set http.public_url URL")
+        anyhow!(
+            "clients need the public URL of Castor. First run: castor settings set \
+             http.public_url URL"
+        )
     })?;
     Ok(addresses)
 }
@@ -218,7 +222,8 @@ fn tell(
             print(&as_text(client, provider))?;
             if let Some(one) = application {
                 say(&format!(
-                    "a value has characters that mean something else in the settings of {}: type the values yourself",
+                    "a value has characters with a special meaning in the settings of {}: enter \
+                     the values manually",
                     one.title
                 ));
             }
@@ -226,7 +231,7 @@ fn tell(
     }
     if let Some(file) = &client.file {
         say(&format!(
-            "the secret is in {}. For another one, change clientSecret there and in the application",
+            "the secret is in {}. To replace it, change clientSecret there and in the application",
             harmless(&file.display().to_string())
         ));
     }
@@ -245,7 +250,7 @@ fn as_text(client: &OidcClient, provider: &OidcAddresses) -> String {
         false => client.scopes.join(" "),
     };
     let uris = match client.redirect_uris.is_empty() {
-        true => "those that the pattern of its definition covers".to_owned(),
+        true => "any that match the pattern in its definition".to_owned(),
         false => client.redirect_uris.join("\n                 "),
     };
     let rows = [
@@ -260,7 +265,7 @@ fn as_text(client: &OidcClient, provider: &OidcAddresses) -> String {
         ("token", &provider.token_endpoint),
         ("userinfo", &provider.userinfo_endpoint),
         ("keys (JWKS)", &provider.jwks_uri),
-        ("sign out", &provider.end_session_endpoint),
+        ("logout", &provider.end_session_endpoint),
     ];
     let row = |(name, value): (&str, &str)| {
         let lines: Vec<String> = value.split('\n').map(harmless).collect();
@@ -271,7 +276,7 @@ fn as_text(client: &OidcClient, provider: &OidcAddresses) -> String {
         .into_iter()
         .map(|(name, url)| row((name, url)))
         .collect();
-    format!("{rows}\nIf it asks for single addresses:\n\n{single}")
+    format!("{rows}\nIf it asks for individual endpoints:\n\n{single}")
 }
 
 #[cfg(test)]

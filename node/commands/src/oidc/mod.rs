@@ -199,7 +199,7 @@ fn tell(asked: &NodeAndFormat, answer: &Value) -> Done {
     let columns: [Column<OidcKey>; 3] = [
         ("KEY", |one| cell(&one.kid)),
         ("STATE", |one| cell(&one.state)),
-        ("SIGNS WITH", |one| cell(&one.algorithm)),
+        ("ALGORITHM", |one| cell(&one.algorithm)),
     ];
     print(&table::of(&columns, &known.keys))
 }

@@ -81,7 +81,7 @@ pub(super) fn run(args: &AddArgs) -> Done {
     let verb = match (is_new, changed.is_empty()) {
         (true, _) => "added",
         (false, false) => "changed",
-        (false, true) => "as before:",
+        (false, true) => "unchanged:",
     };
     print(&format!(
         "{verb} {name}, definition {key}, for {entity_id}\n"
@@ -91,15 +91,16 @@ pub(super) fn run(args: &AddArgs) -> Done {
     }
     if let Some(attribute) = named_by {
         say(&format!(
-            "it wants mail addresses as names, so it knows people by their attribute {attribute}. For another name, remove or \
-             change usernameAttributeProvider: castor services get {key}"
+            "the SP asks for an email address as NameID, so it receives the attribute \
+             {attribute}. For another NameID, remove or change usernameAttributeProvider: castor \
+             services get {key}"
         ));
     }
     let (wishes, _) = uploaded::wishes(&provider);
     if is_new && args.attributes.is_empty() && !wishes.is_empty() {
         let wishes = harmless(&wishes.join(","));
         say(&format!(
-            "it learns no attributes, and asks for some: add --attributes {wishes}"
+            "the SP requests attributes, but none are released: add --attributes {wishes}"
         ));
     }
     tell_what_is_missing(&client);
@@ -125,8 +126,8 @@ pub(super) fn read(path: &Path) -> anyhow::Result<String> {
     }
     if bytes.len() > TEXT_MAX {
         bail!(
-            "is larger than {TEXT_MAX} bytes: take the metadata of the application alone, or name the server of its federation \
-             in metadataLocation"
+            "is larger than {TEXT_MAX} bytes: use the metadata of this SP alone, or set \
+             metadataLocation to its federation's server"
         );
     }
     Ok(decode(&bytes)?.into_owned())
@@ -148,9 +149,9 @@ pub(super) fn tell_what_is_missing(client: &Client) {
         return;
     };
     if known.entity_id.is_none() {
-        say("before people can sign in there: castor settings set http.public_url URL");
+        say("before users can log in, run: castor settings set http.public_url URL");
     }
     if known.keys.is_empty() {
-        say("before people can sign in there: castor saml keys init");
+        say("before users can log in, run: castor saml keys init");
     }
 }

@@ -114,8 +114,8 @@ pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> Done {
     document[PROVIDER] = provider(before, args)?;
     if before.is_some_and(|before| *before != document[PROVIDER]) && !args.change_identifiers {
         return Err(anyhow!(
-            "nothing was changed: people would get other identifiers than services have got so far. If that is what you want, \
-             add --change-identifiers"
+            "nothing was changed: services would receive different identifiers for the same \
+             users. If that is what you want, add --change-identifiers"
         )
         .into());
     }
@@ -132,7 +132,7 @@ pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> Done {
     let verb = match (former, changed.is_empty()) {
         (None, _) => "added",
         (Some(_), false) => "changed",
-        (Some(_), true) => "as before:",
+        (Some(_), true) => "unchanged:",
     };
     let name = harmless(document["name"].as_str().unwrap_or_default());
     let location = harmless(&location);
@@ -148,7 +148,8 @@ pub(super) fn run(FederationCommand::Add(args): &FederationCommand) -> Done {
     say(&format!("every node needs {}", certificate.display()));
     if former.is_none() && !known.is_empty() {
         say(
-            "its policy has only what these options say: --categories, --requested-from and --withheld of other federations do not count",
+            "its release policy comes only from these options: --categories, --requested-from and \
+             --withheld of other federations do not apply",
         );
     }
     tell_of_identifiers(before, &document[PROVIDER], args);
@@ -265,9 +266,7 @@ fn read_salt(file: &Path) -> anyhow::Result<String> {
     let text = zeroize::Zeroizing::new(read_bounded(file)?);
     let salt = text.trim_end_matches(['\n', '\r']);
     if salt.contains('\n') || salt.contains("idp.persistentId") {
-        bail!(
-            "write nothing but the salt into this file: what stands behind the = of idp.persistentId.salt"
-        );
+        bail!("this file must contain only the salt: the value of idp.persistentId.salt");
     }
     if let Some(hidden) = text::find_invisible(salt) {
         bail!(
@@ -278,7 +277,8 @@ fn read_salt(file: &Path) -> anyhow::Result<String> {
     }
     if salt.len() < 16 {
         bail!(
-            "a salt has at least 16 characters, or services could find out who is behind a pseudonym"
+            "the salt must have at least 16 characters, or services could find out who is behind \
+             a pseudonym"
         );
     }
     Ok(salt.to_owned())
@@ -287,18 +287,20 @@ fn read_salt(file: &Path) -> anyhow::Result<String> {
 fn tell_of_identifiers(before: Option<&Value>, now: &Value, args: &AddArgs) {
     match before {
         Some(before) if before == now => return,
-        Some(_) => say(
-            "people's identifiers differ from those that a federation's services have got so far",
-        ),
+        Some(_) => {
+            say("the federation's services will receive different user identifiers than before")
+        }
         None if args.salt_file.is_some() => {}
         None => say(
-            "people's identifiers depend on the new salt in this definition: keep backups. If services know people from another \
-             server, run this again with --salt-file and --change-identifiers before anybody signs in",
+            "user identifiers depend on the new salt in this definition: keep backups. If \
+             services already have identifiers from another IdP, run this again with --salt-file \
+             and --change-identifiers before anyone logs in",
         ),
     }
     if now[GENERATOR]["attribute"].is_null() {
         say(
-            "identifiers are made from user names. If a user name can change or pass to somebody else, run this again with --id-attribute and --change-identifiers",
+            "identifiers are derived from user names. If a user name can change or be reassigned, \
+             run this again with --id-attribute and --change-identifiers",
         );
     }
 }
@@ -310,7 +312,8 @@ fn tell_of_scopes(client: &Client) {
     let mut settings = settings.iter();
     if !settings.any(|one| one.key == "saml.scopes" && one.content.is_some()) {
         say(
-            "identifiers and affiliations need your domain. Unless the nodes' files have it: castor settings set saml.scopes DOMAIN",
+            "identifiers and affiliations need your domain as their scope. Unless it is set in \
+             the nodes' files, run: castor settings set saml.scopes DOMAIN",
         );
     }
 }

@@ -125,7 +125,7 @@ pub(super) fn run(args: &ImportIdsArgs) -> Done {
             say(&format!("for example, {person} is {name} at {at}"));
         }
         let ids = count_of(total, "id", "ids");
-        let at = count_of(applications, "application", "applications");
+        let at = count_of(applications, "SP", "SPs");
         let verb = match (args.dry_run, args.remove) {
             (true, _) => "would change",
             (false, true) => "removed",
@@ -136,7 +136,7 @@ pub(super) fn run(args: &ImportIdsArgs) -> Done {
     match found.refused.len() {
         0 => Ok(()),
         refused => Err(anyhow!(
-            "not taken, see above: {}",
+            "not imported, see above: {}",
             count_of(refused, "case", "cases")
         )
         .into()),
@@ -146,7 +146,7 @@ pub(super) fn run(args: &ImportIdsArgs) -> Done {
 fn read(path: &Path) -> anyhow::Result<String> {
     read_up_to(path, FILE_MAX).map_err(|error| match error.kind() {
         std::io::ErrorKind::FileTooLarge => {
-            anyhow!("it is {error}: export some applications at a time")
+            anyhow!("it is {error}: export a few SPs at a time")
         }
         _ => error.into(),
     })
@@ -286,19 +286,19 @@ impl Found {
         }
         if self.deactivated > 0 {
             let ids = count_of(self.deactivated, "deactivated id is", "deactivated ids are");
-            say(&format!("{ids} not given out again"));
+            say(&format!("{ids} not issued again"));
         }
         let mut people = self.names.values().flat_map(BTreeMap::values);
         if wish == Wish::Remove && people.any(|one| one.name.is_none()) {
             say(
-                "the random ids that Castor gave in place of deactivated ones are forgotten: after another import people \
-                 get others",
+                "the random ids that Castor issued in place of deactivated ones are deleted: \
+                 after another import, users get different ones",
             );
         }
         if self.peer_provided > 0 {
             let rows = count_of(self.peer_provided, "row has", "rows have");
             say(&format!(
-                "{rows} a peerProvidedId, which Castor does not use: applications get the persistentId"
+                "{rows} a peerProvidedId, which Castor does not use: SPs receive the persistentId"
             ));
         }
     }

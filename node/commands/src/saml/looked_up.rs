@@ -57,10 +57,10 @@ impl LookedUp {
             .collect();
         (!some.is_empty()).then(|| {
             format!(
-                "{} of {} looked up are in no source of accounts, such as {}: if they have not left, correct their \
-                 principalName",
+                "{} of {} looked up are in no account source, such as {}: if they have not left, \
+                 correct their principalName",
                 self.unknown.len(),
-                count_of(self.people, "person", "people"),
+                count_of(self.people, "user", "users"),
                 harmless(&some.join(", ")),
             )
         })

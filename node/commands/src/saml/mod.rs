@@ -236,28 +236,32 @@ fn import(folder: &Path, asked: &NodeAndFormat) -> Done {
     for Key { id, state, .. } in read_answer::<Report>(&known)?.keys {
         if ids.contains(&id) && state != KeyState::Active {
             say(&format!(
-                "another key signs. Applications that knew the old server refuse that, so run: castor saml keys activate {id}"
+                "another key is active. SPs that trust the old IdP reject its signatures, so run: \
+                 castor saml keys activate {id}"
             ));
         }
     }
     let text = text.unwrap_or_default();
     match castor_saml::metadata::entity_id(&text) {
         Some(id) => say(&format!(
-            "applications know the entity id {id}, so run: castor settings set saml.entity_id {id}"
+            "SPs expect the entity id {id}, so run: castor settings set saml.entity_id {id}"
         )),
         None => say(
-            "no idp-metadata.xml that can be read tells the entity id that applications know: set saml.entity_id to it",
+            "found no readable idp-metadata.xml: set saml.entity_id to the entity id that the SPs \
+             expect",
         ),
     }
     let scopes = castor_saml::metadata::scopes(&text).join(",");
     if !scopes.is_empty() {
         say(&format!(
-            "applications take attributes of these domains, so run: castor settings set saml.scopes {scopes}"
+            "SPs expect attributes with these scopes, so run: castor settings set saml.scopes \
+             {scopes}"
         ));
     }
     if is_shibboleth {
         say(
-            "Shibboleth calls attributes by their OIDs. If applications expect that, run: castor settings set saml.oid_names true",
+            "Shibboleth names attributes by their OIDs. If SPs expect that, run: castor settings \
+             set saml.oid_names true",
         );
     }
     Ok(())
@@ -290,7 +294,7 @@ fn list(asked: &NodeAndFormat) -> Done {
     ];
     print(&table::of(&keys, &known.keys))?;
     let applications: [Column<Application>; 6] = [
-        ("APPLICATION", |one| cell(&one.entity_id)),
+        ("SP", |one| cell(&one.entity_id)),
         ("DEFINITION", |one| cell(definitions(one))),
         ("SOURCE", |one| cell(&one.source)),
         ("SINCE", |one| cell(&one.since)),

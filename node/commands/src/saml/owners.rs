@@ -53,8 +53,8 @@ impl Unclear {
             let newest = by_id.get(local_id.as_str());
             if let Some(newest) = newest.filter(|one| folded(&one.person) != name) {
                 unclear.reasons.insert(format!(
-                    "the localId {local_id} has the principalName {person} and the newer {}: write the present user name \
-                     into all rows of this localId",
+                    "the localId {local_id} has the principalName {person} and the newer {}: \
+                     write the current user name into all rows of this localId",
                     newest.person
                 ));
                 unclear.names.extend([name, folded(&newest.person)]);

@@ -36,7 +36,8 @@ pub(super) fn read(config: &Config, socket: Option<PathBuf>) -> Result<Loaded, F
         Ok(stored) => stored,
         Err(error) => {
             say(&format!(
-                "only the files in {} were read, and not what the cluster keeps: {error:#}",
+                "only the files in {} were read, not the definitions stored in the cluster: \
+                 {error:#}",
                 folder.display()
             ));
             Vec::new()
@@ -53,8 +54,8 @@ pub(super) fn read(config: &Config, socket: Option<PathBuf>) -> Result<Loaded, F
             }
         }
         Err(error) => say(&format!(
-            "definitions whose files are missing may still be in force: {} cannot be read: {error}; run this as the user of the \
-             service",
+            "definitions whose files are missing may still be in effect: {} cannot be read: \
+             {error}; run this as the user that runs the node",
             place.display()
         )),
     }
@@ -63,7 +64,7 @@ pub(super) fn read(config: &Config, socket: Option<PathBuf>) -> Result<Loaded, F
     if hidden > 0 {
         let stored = count_of(hidden, "stored definition", "stored definitions");
         say(&format!(
-            "files with the same id count instead of {stored}; castor doctor names them"
+            "files with the same id override {stored}; castor doctor lists them"
         ));
     }
     Ok(loaded)
@@ -87,8 +88,8 @@ fn still_in_force(missing: &Missing, folder: &Path) -> Option<String> {
     };
     (count > 0).then(|| {
         format!(
-            "missing from {}, and still in force: {}{more}; put the files back, or run castor config confirm if they were removed \
-             on purpose",
+            "missing from {}, and still in effect: {}{more}; put the files back, or run castor \
+             config confirm if they were removed on purpose",
             folder.display(),
             names.join(", ")
         )

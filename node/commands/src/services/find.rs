@@ -116,7 +116,8 @@ pub(crate) fn find_provider(
         match at_node::name_at(&client, entity_id, person) {
             Ok(answer) => told = answer,
             Err(error) => say(&format!(
-                "{entity_id} may know {} by another name, which only a running node can tell: {error:#}",
+                "{entity_id} may have a stored NameID for {}, which only a running node can show: \
+                 {error:#}",
                 person.id
             )),
         }
@@ -186,7 +187,7 @@ pub(crate) fn as_text(found: &Found) -> String {
         let names = releases(service);
         out.push('\n');
         if let Some(ways) = ways(service) {
-            let _ = writeln!(out, "sign-in: {}", harmless(&ways));
+            let _ = writeln!(out, "login: {}", harmless(&ways));
         }
         let _ = writeln!(out, "releases: {}", harmless(&names));
     }
@@ -198,20 +199,20 @@ pub(crate) fn as_text(found: &Found) -> String {
         let name_id = found.person.as_ref().and_then(|one| one.name_id.as_ref());
         match name_id {
             None => {
-                let _ = writeln!(out, "user name there: {}", harmless(&released.user));
+                let _ = writeln!(out, "released user name: {}", harmless(&released.user));
             }
             Some(name) => {
                 let value = name
                     .value
                     .as_deref()
-                    .unwrap_or("another one for each session");
+                    .unwrap_or("different for each session");
                 let format = harmless(name.short_format());
-                let _ = writeln!(out, "name there: {} ({format})", harmless(value));
+                let _ = writeln!(out, "NameID: {} ({format})", harmless(value));
             }
         }
         if let Some(stored) = name_id.and_then(|name| name.stored.as_ref()) {
             let stored = harmless(stored);
-            let _ = writeln!(out, "name there, if it asks for a persistent one: {stored}");
+            let _ = writeln!(out, "NameID, if the SP asks for a persistent one: {stored}");
         }
         for (name, values) in &released.attributes {
             let _ = writeln!(out, "{}: {}", harmless(name), harmless(&values.join(", ")));
@@ -275,7 +276,7 @@ fn ways(service: &RegisteredService) -> Option<String> {
         (true, names) if names.is_empty() => None,
         (true, names) => Some(format!("with a password, or at {names}")),
         (false, names) if names.is_empty() => {
-            Some("not with a password, only at another provider".to_owned())
+            Some("not with a password, only at an external IdP".to_owned())
         }
         (false, names) => Some(format!("not with a password, only at {names}")),
     }
@@ -341,7 +342,7 @@ mod tests {
         let counts: Vec<&str> = text.lines().skip(1).take(2).map(|l| &l[..3]).collect();
         assert_eq!(counts, ["yes", "no "], "{text}");
         assert!(
-            text.contains("releases: mail\nuser name there: lee\nmail: l@x\n"),
+            text.contains("releases: mail\nreleased user name: lee\nmail: l@x\n"),
             "{text}"
         );
     }
@@ -372,7 +373,7 @@ mod tests {
                 "@class": "org.apereo.cas.services.DefaultRegisteredServiceDelegatedAuthenticationPolicy"}}"#;
         let (text, refused) = said(&[exclusive], "https://a.edu/x", None);
         assert!(
-            text.contains("sign-in: not with a password, only at entra\n"),
+            text.contains("login: not with a password, only at entra\n"),
             "{text}"
         );
         assert_eq!(refused, None);

@@ -17,7 +17,7 @@ pub(crate) fn problem(service: &RegisteredService) -> Option<String> {
     } else {
         castor_metadata::problem(service, entity_id, Clock::system().timestamp())
     };
-    why.map(|why| format!("its metadata cannot be used, so nobody gets in: {why}"))
+    why.map(|why| format!("its metadata cannot be used, so all logins are refused: {why}"))
 }
 
 fn missing(source: &MetadataSource) -> Option<String> {

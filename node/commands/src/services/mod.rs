@@ -25,13 +25,15 @@ use castor_services::file::{self, Examination, Examined, LoadError};
 const PATTERN_SHOWN: usize = 60;
 
 /// The note about a definition whose applications get logout requests only at public addresses.
-const PUBLIC_ONLY: &str = "serviceId does not fix the host, so Castor sends logout requests to applications at \
-    public addresses only: for one at a private address, write a definition with the whole host, such as \
-    ^https://app\\.example\\.edu/.*, or set logoutUrl, or add its network to outbound.private_networks";
+const PUBLIC_ONLY: &str = "serviceId matches more than one host, so Castor sends logout requests \
+    to public IP addresses only: for a service at a private address, write a definition with the \
+    whole host, such as ^https://app\\.example\\.edu/.*, or set logoutUrl, or add its network to \
+    outbound.private_networks";
 
 /// The note about a pattern that covers one URL only.
-const ONE_ADDRESS: &str = "serviceId covers this one URL only, without a query or another page, but most \
-    applications send the page that was asked for: end it with .*, unless the application always sends the same URL";
+const ONE_ADDRESS: &str = "serviceId matches this one URL only, without a query or another page, \
+    but most applications send the URL of the requested page: end it with .*, unless the \
+    application always sends the same URL";
 
 /// Manages the service registry: lists, checks and stores service definitions.
 #[derive(Debug, Args)]
@@ -251,7 +253,7 @@ fn check(folder: &Path, json: bool) -> Done {
     }
     if examination.is_good() {
         return if examination.files.is_empty() {
-            Err(anyhow::anyhow!("no definitions: a node would refuse every application").into())
+            Err(anyhow::anyhow!("no definitions: a node would refuse every service").into())
         } else {
             Ok(())
         };
@@ -452,7 +454,7 @@ mod tests {
         let examination = file::examine(dir.path());
         let text = as_text(dir.path(), &examination);
         assert!(
-            text.contains("note: open-1.json: serviceId does not fix"),
+            text.contains("note: open-1.json: serviceId matches more"),
             "{text}"
         );
         assert_eq!(text.matches("note: ").count(), 1, "{text}");

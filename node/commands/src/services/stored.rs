@@ -156,7 +156,7 @@ fn taken(file: &Examined) -> anyhow::Result<(i64, String)> {
     let service = file
         .service
         .as_ref()
-        .with_context(|| format!("{path}: this is no definition"))?;
+        .with_context(|| format!("{path}: this is not a service definition"))?;
     let text = std::fs::read_to_string(&file.path).unwrap_or_default();
     let is_json = serde_json::from_str::<Value>(&text).is_ok();
     // What is not plain JSON is stored as JSON, with its secrets.
@@ -214,7 +214,7 @@ fn undone(one: &Planned, latest: &Shown, base: &Shown) -> Option<String> {
     let key = &one.key;
     if latest.content.is_none() {
         return Some(format!(
-            "{who} has deleted definition {key} since this text was printed"
+            "{who} has deleted definition {key} since you fetched it"
         ));
     }
     let members = |text: Option<&str>| {
@@ -236,12 +236,16 @@ fn undone(one: &Planned, latest: &Shown, base: &Shown) -> Option<String> {
     if !decided.is_empty() {
         let names = harmless(&decided.join(", "));
         say(&format!(
-            "{who} has changed {names} of definition {key} since this text was printed; castor services history {key} shows it"
+            "{who} has changed {names} of definition {key} since you fetched it; castor services \
+             history {key} shows it"
         ));
     }
     (!undone.is_empty()).then(|| {
         let names = harmless(&undone.join(", "));
-        format!("this would undo what {who} has changed in definition {key} since the text was printed: {names}")
+        format!(
+            "this would undo what {who} has changed in definition {key} since you fetched it: \
+             {names}"
+        )
     })
 }
 

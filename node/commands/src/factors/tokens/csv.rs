@@ -310,7 +310,8 @@ fn check_unused(
             && cells.iter().any(|cell| !DEFAULTS.contains(&cell.as_str()))
         {
             return Err(format!(
-                "{name} is not understood, but its values look like `{known}`: give it this heading, or remove it"
+                "{name} is not recognized, but its values look like `{known}`: give it this \
+                 heading, or remove it"
             ));
         }
         if !cells.is_empty() {
@@ -398,7 +399,7 @@ fn is_rounded(text: &str) -> bool {
 }
 
 fn rounded(what: &str) -> String {
-    format!("a spreadsheet has rounded the {what}: use the file as the maker sent it")
+    format!("a spreadsheet has rounded the {what}: use the file as the vendor sent it")
 }
 
 /// Reads a secret in hexadecimal digits or Base32.
@@ -486,7 +487,7 @@ mod tests {
             ("serial,secret\nT1,12345678\n".to_owned(), "80 bits"),
             (
                 format!("serial,secret,type\nT1,{HEX},ocra\n"),
-                "does not know",
+                "unknown token type",
             ),
             (format!("serial,secret,digits\nT1,{HEX},10\n"), "6, 7 or 8"),
             (format!("serial,secret\n,{HEX}\n"), "no serial number"),

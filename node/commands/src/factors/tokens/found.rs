@@ -85,23 +85,23 @@ impl Said<'_> {
         let is_hotp = has_counter || self.algorithm.to_lowercase().contains("hotp");
         if is(&["hotp", "event", "counter"]) || kind.is_empty() && is_hotp {
             return Err(
-                "it counts how often somebody presses its button (HOTP). Castor takes only tokens with a clock (TOTP)"
+                "it is a counter-based token (HOTP). Castor supports only time-based tokens (TOTP)"
                     .to_owned(),
             );
         }
         if !(kind.is_empty() || is(&["totp", "time"])) {
             let kind = harmless(self.kind.trim());
             return Err(format!(
-                "{kind} is a kind that Castor does not know: it takes TOTP"
+                "{kind} is an unknown token type: Castor supports only TOTP"
             ));
         }
-        let wrong = |what: &str, text: &str| format!("{} is no {what}", harmless(text.trim()));
+        let wrong =
+            |what: &str, text: &str| format!("{} is not a valid {what}", harmless(text.trim()));
         let digits = number(self.digits, 6).and_then(|digits| u8::try_from(digits).ok());
         let seconds = number(self.seconds, 30).and_then(|seconds| u32::try_from(seconds).ok());
         let token = Token::new(
             secret?,
-            algorithm(self.algorithm)
-                .ok_or_else(|| wrong("algorithm that tokens have", self.algorithm))?,
+            algorithm(self.algorithm).ok_or_else(|| wrong("TOTP algorithm", self.algorithm))?,
             digits.ok_or_else(|| wrong("number of digits", self.digits))?,
             seconds.ok_or_else(|| wrong("number of seconds", self.seconds))?,
         );

@@ -147,17 +147,17 @@ pub(super) fn run(args: &TokensArgs) -> Done {
             pairs.push(("force", force.then(|| "true".to_owned())));
             let answer =
                 Client::new(node)?.post("/admin/v1/factors/tokens/give", encode(&pairs))?;
-            tell(&answer, *json, |person, _| format!("{person} has it"))
+            tell(&answer, *json, |person, _| format!("assigned to {person}"))
         }
         TokensCommand::Take(one) => {
             let answer = post(one, "take")?;
             tell(&answer, one.json, |person, needs_pass| {
                 let needs = format!(
-                    ", who has no second factor now and cannot open /account: castor factors reset {person} gives a pass for \
-                     the next one"
+                    ", who has no second factor now and cannot open /account: castor factors \
+                     reset {person} issues a bypass code to enroll a new one"
                 );
                 let needs = needs_pass.then_some(needs);
-                format!("taken back from {person}{}", needs.unwrap_or_default())
+                format!("unassigned from {person}{}", needs.unwrap_or_default())
             })
         }
         TokensCommand::Remove(one) => {
@@ -256,12 +256,12 @@ fn import(args: &ImportArgs) -> Done {
     } else {
         found.refused.iter().for_each(|why| say(why));
         let verb = match args.dry_run {
-            true => "would be taken",
-            false => "taken",
+            true => "would be imported",
+            false => "imported",
         };
         let also = match known.len() {
             0 => String::new(),
-            known => format!(", {known} in the list already"),
+            known => format!(", {known} already in the inventory"),
         };
         print(&format!(
             "{} {verb}{also}\n",
@@ -270,6 +270,6 @@ fn import(args: &ImportArgs) -> Done {
     }
     match found.refused.len() {
         0 => Ok(()),
-        refused => Err(anyhow!("not taken: {refused}").into()),
+        refused => Err(anyhow!("not imported: {refused}").into()),
     }
 }

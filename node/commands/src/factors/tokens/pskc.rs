@@ -52,8 +52,9 @@ impl Lock {
         );
         let key = hexadecimal(letters.strip_prefix("0x").unwrap_or(&letters));
         let key = key.filter(|key| [16, 24, 32].contains(&key.len()));
-        key.map(Self::Key)
-            .ok_or_else(|| "--key-file: the key has 32, 48 or 64 hexadecimal digits".to_owned())
+        key.map(Self::Key).ok_or_else(|| {
+            "--key-file: the key must have 32, 48 or 64 hexadecimal digits".to_owned()
+        })
     }
 }
 
@@ -82,7 +83,7 @@ fn base64(text: &str) -> Result<Zeroizing<Vec<u8>>, String> {
     let bytes = STANDARD.decode(letters.as_bytes());
     bytes
         .map(Zeroizing::new)
-        .map_err(|_| "a value is no Base64".to_owned())
+        .map_err(|_| "a value is not Base64".to_owned())
 }
 
 /// The tokens of a file, each with what names it in a message.
@@ -97,10 +98,10 @@ pub(super) fn read(text: &str, lock: &Lock) -> Result<Vec<Row>, String> {
         None => text,
     };
     let root = xml::read(body.trim().as_bytes(), &Limits::METADATA);
-    let root = root.map_err(|error| format!("is no PSKC file: {error}"))?;
+    let root = root.map_err(|error| format!("is not a PSKC file: {error}"))?;
     if root.local_name() != "KeyContainer" {
         return Err(format!(
-            "is no PSKC file: it begins with {}",
+            "is not a PSKC file: it begins with {}",
             root.local_name()
         ));
     }
@@ -137,7 +138,7 @@ fn token(package: &Element, serial: &str, keys: &Keys) -> Result<NewToken, Strin
             .unwrap_or_default()
     };
     if !["", "DECIMAL"].contains(&format("Encoding")) {
-        return Err("its codes are no decimal numbers".to_owned());
+        return Err("its codes are not decimal numbers".to_owned());
     }
     if package
         .elements()
@@ -145,11 +146,12 @@ fn token(package: &Element, serial: &str, keys: &Keys) -> Result<NewToken, Strin
         .count()
         > 1
     {
-        return Err("has several keys, and Castor takes one for each token".to_owned());
+        return Err("has several keys, but Castor supports only one per token".to_owned());
     }
     if descendant(key, &["Data", "TimeInterval", "EncryptedValue"]).is_some() {
         return Err(
-            "its time step is encrypted: ask the maker for a file in which only the secret is"
+            "its time step is encrypted: ask the vendor for a file in which only the secret is \
+             encrypted"
                 .to_owned(),
         );
     }
@@ -189,13 +191,14 @@ impl Keys {
             (Some(derivation), Lock::Passphrase(passphrase)) => derived(derivation, passphrase)?,
             (Some(_), _) => {
                 return Err(
-                    "is encrypted with a passphrase: name it with --passphrase-file".to_owned(),
+                    "is encrypted with a passphrase: pass it with --passphrase-file".to_owned(),
                 );
             }
             (None, Lock::Key(key)) => key.clone(),
             (None, _) => {
                 return Err(
-                    "is encrypted with a key that the maker sends apart: name it with --key-file"
+                    "is encrypted with a transport key that the vendor sends separately: pass it \
+                     with --key-file"
                         .to_owned(),
                 );
             }
@@ -242,7 +245,8 @@ impl Keys {
             "aes256-cbc" => &AES_256,
             _ => {
                 return Err(format!(
-                    "is encrypted with {method}; Castor opens AES-CBC. Ask the maker for such a file"
+                    "is encrypted with {method}; Castor supports only AES-CBC. Ask the vendor for \
+                     such a file"
                 ));
             }
         };
@@ -264,21 +268,21 @@ impl Keys {
 }
 
 const WRONG_KEY: &str =
-    "does not open: the key or the passphrase is of another file, or the file is damaged";
+    "cannot be decrypted: the key or the passphrase is wrong, or the file is damaged";
 
 fn hash(name: &str) -> Result<hmac::Algorithm, String> {
     match name.rsplit(['#', '-']).next().unwrap_or_default() {
         "sha1" => Ok(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY),
         "sha256" => Ok(hmac::HMAC_SHA256),
         "sha512" => Ok(hmac::HMAC_SHA512),
-        _ => Err(format!("uses {name}, which Castor does not know")),
+        _ => Err(format!("uses {name}, which Castor does not support")),
     }
 }
 
 /// The key that a passphrase makes.
 fn derived(method: &Element, passphrase: &str) -> Result<Zeroizing<Vec<u8>>, String> {
-    let params =
-        child(method, "PBKDF2-params").ok_or("does not say how its passphrase makes a key")?;
+    let params = child(method, "PBKDF2-params")
+        .ok_or("does not specify how to derive the key from the passphrase")?;
     let salt = base64(text(params, &["Salt", "Specified"]))?;
     let number = |name, otherwise: u32| match text(params, &[name]) {
         "" => Some(otherwise),
@@ -295,7 +299,7 @@ fn derived(method: &Element, passphrase: &str) -> Result<Zeroizing<Vec<u8>>, Str
         None | Some("sha1") => pbkdf2::PBKDF2_HMAC_SHA1,
         Some("sha256") => pbkdf2::PBKDF2_HMAC_SHA256,
         Some("sha512") => pbkdf2::PBKDF2_HMAC_SHA512,
-        Some(name) => return Err(format!("uses {name}, which Castor does not know")),
+        Some(name) => return Err(format!("uses {name}, which Castor does not support")),
     };
     let mut key = Zeroizing::new(vec![0; length as usize]);
     pbkdf2::derive(function, rounds, &salt, passphrase.as_bytes(), &mut key);

@@ -46,14 +46,14 @@ pub(super) fn judge(own: &Entity, copies: &[FederationCopy], absent: Absent) -> 
         );
         match (problem, text.as_deref().map(Entity::read)) {
             (Some(problem), _) if *is_refused => point.wrong(
-                format!("What {source} answers cannot be accepted: {problem}."),
-                "Compare the address and the certificate with those that the federation publishes.",
+                format!("The response of {source} is rejected: {problem}."),
+                "Compare the URL and the certificate with those that the federation publishes.",
             ),
             (Some(problem), _) => problems.push(format!("{source}: {problem}")),
             (None, None) if absent == Absent::NotYet => point.advise(lacks, SEND),
             (None, None) => point.wrong(lacks, SEND),
             (None, Some(Err(why))) => {
-                point.wrong(format!("The copy in {source} is useless: {why}."), SEND)
+                point.wrong(format!("The copy in {source} is unusable: {why}."), SEND)
             }
             (None, Some(Ok(copy))) => {
                 let name = format!("The copy in {source}");
@@ -110,13 +110,14 @@ fn keys(point: &mut Point, name: &str, both: Both<'_>) {
             None => SEND.to_owned(),
         };
         point.wrong(
-            format!("{name} lacks the key {id}, which signs. Services refuse every sign-in."),
+            format!("{name} lacks the active signing key {id}. Services refuse every login."),
             remedy,
         );
     }
     for id in copied.iter().filter(|id| !own.contains(id)) {
         let says = format!(
-            "{name} has the key {id}, which Castor does not have. Who has it can sign in as anybody."
+            "{name} has the key {id}, which Castor does not have. Its holder can log in as any \
+             user."
         );
         point.wrong(
             says,
@@ -125,7 +126,8 @@ fn keys(point: &mut Point, name: &str, both: Both<'_>) {
     }
     if !both.copy.keys("encryption").is_empty() {
         let says = format!(
-            "{name} has a key for encryption. Castor cannot read encrypted names in requests to sign out."
+            "{name} has an encryption key. Castor cannot read encrypted NameIDs in logout \
+             requests."
         );
         point.advise(
             says,
@@ -140,7 +142,7 @@ fn addresses(point: &mut Point, name: &str, both: Both<'_>) {
         |one: &Address<'_>| one.service == "SingleSignOnService" && one.binding == REDIRECT;
     if !copied.iter().any(is_sign_on) {
         point.wrong(
-            format!("{name} has no sign-in with the binding HTTP-Redirect."),
+            format!("{name} has no SSO endpoint with the binding HTTP-Redirect."),
             SEND,
         );
     }
@@ -198,7 +200,7 @@ fn scopes(point: &mut Point, name: &str, both: Both<'_>) {
     }
     for scope in copied.iter().filter(|scope| !own.contains(scope)) {
         let remedy = "Add it to saml.scopes, or ask the federation to remove it.";
-        point.advise(format!("{name} has the further scope {scope}."), remedy);
+        point.advise(format!("{name} has the additional scope {scope}."), remedy);
     }
 }
 

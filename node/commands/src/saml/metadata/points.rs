@@ -26,7 +26,7 @@ const SHOWN: [(&str, &str, &str); 4] = [
     (
         "Description",
         "federation.description",
-        "'Sign-in for students and staff'",
+        "'Login for students and staff'",
     ),
     (
         "InformationURL",
@@ -84,10 +84,11 @@ fn set(key: &str, example: &str) -> String {
 
 fn entity_id(entity: &Entity) -> Point {
     let (mut point, id) = (Point::new(1, "entity id"), entity.id());
-    let remedy = "Set saml.entity_id to an https URL in your own domain. Applications that know the present id must learn the new one.";
+    let remedy = "Set saml.entity_id to an https URL in your own domain. SPs that use the current \
+        id must be updated.";
     let is_url = id.starts_with("https://") || id.starts_with("http://");
     if id.contains(char::is_whitespace) {
-        point.wrong("The entity id has a blank.", remedy);
+        point.wrong("The entity id contains a space.", remedy);
     } else if id.chars().count() > ENTITY_ID_MAX {
         point.wrong(
             format!("The entity id has more than {ENTITY_ID_MAX} characters."),
@@ -97,7 +98,7 @@ fn entity_id(entity: &Entity) -> Point {
         let remedy = "Keep it if your federation has registered it. A new member needs a URL in saml.entity_id.";
         point.advise("The entity id is a URN.", remedy);
     } else if !is_url {
-        point.wrong(format!("The entity id {id} is no URL."), remedy);
+        point.wrong(format!("The entity id {id} is not a URL."), remedy);
     }
     point
 }
@@ -119,7 +120,7 @@ fn scopes(entity: &Entity) -> Point {
         let is_pattern = matches!(scope.attribute("regexp"), Some("true" | "1"));
         if is_pattern || !name.contains('.') || !name.split('.').all(is_label) {
             point.wrong(
-                format!("The scope \"{name}\" is no domain in lower case."),
+                format!("The scope \"{name}\" is not a lower-case domain."),
                 &remedy,
             );
         }
@@ -138,7 +139,7 @@ fn shown(entity: &Entity) -> Point {
             point.wrong(format!("There is no {name}."), set(key, example));
         } else if name == "DisplayName" && elements.iter().any(|one| text(one) == "Castor") {
             point.wrong(
-                "People would have to look for your institution under the name Castor.",
+                "Users would have to look for your institution under the name Castor.",
                 set(key, example),
             );
         }
@@ -159,7 +160,7 @@ fn logos(entity: &Entity) -> Point {
         };
         if !text(logo).starts_with("https://") {
             point.wrong(
-                format!("The logo {} is not at an https address.", text(logo)),
+                format!("The logo {} is not at an https URL.", text(logo)),
                 &remedy,
             );
         }
@@ -170,7 +171,7 @@ fn logos(entity: &Entity) -> Point {
             );
         }
     }
-    point.leaves("whether the pictures open, and have this size")
+    point.leaves("whether the images load, and have this size")
 }
 
 fn languages(entity: &Entity) -> Point {
@@ -203,7 +204,7 @@ fn languages(entity: &Entity) -> Point {
         }
     }
     for tag in all.iter().filter(|tag| tag.len() != 2) {
-        let says = format!("Some federations take only languages of two letters, and not {tag}.");
+        let says = format!("Some federations accept only two-letter language codes, not {tag}.");
         point.advise(
             says,
             "Use a code of ISO 639-1, such as pt in place of pt-BR.",
@@ -255,7 +256,7 @@ fn contacts(entity: &Entity) -> Point {
     for kind in ["technical", "support", "administrative"] {
         contact(&mut point, entity, kind, "'IT Services <it@example.org>'");
     }
-    point.leaves("whether somebody reads this mail")
+    point.leaves("whether anyone reads this mailbox")
 }
 
 /// The one contact of a type, if it is right.
@@ -339,7 +340,7 @@ fn error_page(entity: &Entity, opened: &Opened) -> Point {
             "'Help desk <help@example.org>'",
         );
         point.advise(
-            "The page has no mail address for people whom a service has refused.",
+            "The page has no email address for users whom a service has refused.",
             remedy,
         );
     }
@@ -348,7 +349,7 @@ fn error_page(entity: &Entity, opened: &Opened) -> Point {
         Ok(status) => {
             point.wrong(
                 format!("{page} answers with status {status}."),
-                "Let the proxy hand on all paths below /idp.",
+                "Make the reverse proxy forward all paths below /idp.",
             );
             point
         }
@@ -389,20 +390,24 @@ pub(super) fn categories(entity: &Entity, released: &[String]) -> Point {
         );
         point.advise(says, format!("Run: {announce}"));
     } else if announced.is_empty() {
-        let says = "No definition releases attributes by category, so most services of a federation learn nothing.";
+        let says = "No definition releases attributes by category, so most services of a \
+            federation receive none.";
         point.advise(
             says,
             "Run: castor saml federation add URL --certificate FILE",
         );
     }
-    point.leaves("whether people have these attributes; castor accounts test NAME --saml --service ENTITY-ID shows it")
+    point.leaves(
+        "whether users have these attributes; castor accounts test NAME --saml --service \
+         ENTITY-ID shows it",
+    )
 }
 
 pub(super) fn keys(entity: &Entity, now: Timestamp) -> Point {
     let mut point = Point::new(12, "keys");
     let keys = entity.keys("signing");
     if keys.is_empty() {
-        point.wrong("There is no key that signs.", NEW_KEY);
+        point.wrong("There is no signing key.", NEW_KEY);
     }
     for (place, certificates) in keys.iter().enumerate() {
         let [one] = certificates[..] else {
@@ -419,7 +424,7 @@ pub(super) fn keys(entity: &Entity, now: Timestamp) -> Point {
         let id = key_id(&certificate);
         let remedy = match place {
             0 => NEW_KEY.to_owned(),
-            _ => format!("When no application needs it, run: castor saml keys retire {id}"),
+            _ => format!("When no SP needs it, run: castor saml keys retire {id}"),
         };
         let end = certificate.not_after();
         if end.duration_since(now) < ENDS_SOON {
@@ -449,14 +454,14 @@ fn addresses(entity: &Entity) -> Point {
     let addresses = entity.addresses();
     let mut locations = addresses.iter().map(|address| address.location);
     if let Some(url) = locations.find(|url| !url.starts_with("https://") || url.contains(' ')) {
-        point.wrong(format!("{url} is no https address."), &remedy);
+        point.wrong(format!("{url} is not an https URL."), &remedy);
     }
     if !addresses
         .iter()
         .any(|one| one.service == "SingleSignOnService" && one.binding == REDIRECT)
     {
         point.wrong(
-            "There is no sign-in with the binding HTTP-Redirect.",
+            "There is no SSO endpoint with the binding HTTP-Redirect.",
             &remedy,
         );
     }
@@ -465,18 +470,22 @@ fn addresses(entity: &Entity) -> Point {
 
 fn tls(opened: &Opened) -> Point {
     let mut point = Point::new(14, "TLS");
-    let grade = "the grade needs a test from outside, such as that of SSL Labs; InCommon wants A";
+    let grade =
+        "the TLS grade needs an external test, such as that of SSL Labs; InCommon requires A";
     let Some(certificate) = &opened.certificate else {
         return point.untested(format!(
-            "this host got no certificate from the public address, and {grade}"
+            "this host got no certificate from the public URL, and {grade}"
         ));
     };
     match &certificate.problem {
         Some(problem) => {
-            let says = format!(
-                "This host does not trust the certificate of the public address: {problem}."
+            let says =
+                format!("This host does not trust the certificate of the public URL: {problem}.");
+            point.wrong(
+                says,
+                "Give the reverse proxy a certificate from a public CA for this name, with its \
+                 full chain.",
             );
-            point.wrong(says, "Give the proxy a certificate of a public authority for this name, with its whole chain.");
             point.leaves(grade)
         }
         None => point.untested(format!("this host trusts the certificate, but {grade}")),

@@ -109,8 +109,8 @@ pub(super) fn as_text(entity_id: &str, points: &[Point]) -> String {
         }
     }
     let found = match points.iter().filter(|point| point.is_wrong()).count() {
-        0 => "nothing wrong was found".to_owned(),
-        wrong => format!("{} wrong", count_of(wrong, "point is", "points are")),
+        0 => "no problems found".to_owned(),
+        wrong => format!("{} failed", count_of(wrong, "check", "checks")),
     };
     format!("{}\n\n{}: {found}\n", lines.join("\n"), harmless(entity_id))
 }

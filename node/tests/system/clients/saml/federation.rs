@@ -423,7 +423,7 @@ fn join(demo: &Demo, root: &Path, origin: &str, map: &str) {
     ];
     let added = said(demo, &[&add[..], &moved].concat());
     assert!(
-        said(demo, &add).starts_with("as before"),
+        said(demo, &add).starts_with("unchanged"),
         "a second run keeps the salt"
     );
 

@@ -84,7 +84,7 @@ fn what_does_not_open_says_what_to_do() {
     for (text, lock, says) in [
         (by_key(), Lock::Open, "--key-file"),
         (by_passphrase(), Lock::Open, "--passphrase-file"),
-        (by_key(), wrong(), "of another file"),
+        (by_key(), wrong(), "passphrase is wrong"),
         (
             by_key().replace("aes128-cbc", "tripledes-cbc"),
             Lock::key(KEY).unwrap(),
@@ -98,9 +98,13 @@ fn what_does_not_open_says_what_to_do() {
     }
     let forged = by_key().replace(SEALED_MAC, "AAAA");
     for (text, lock, says) in [
-        (forged, Lock::key(KEY).unwrap(), "does not open"),
+        (forged, Lock::key(KEY).unwrap(), "cannot be decrypted"),
         (file("", "hotp", PLAIN, ""), Lock::Open, "HOTP"),
-        (file("", "ocra", PLAIN, ""), Lock::Open, "does not know"),
+        (
+            file("", "ocra", PLAIN, ""),
+            Lock::Open,
+            "unknown token type",
+        ),
         (
             file("", "totp", PLAIN, "<Suite>HMAC-MD5</Suite>"),
             Lock::Open,
