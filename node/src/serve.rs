@@ -71,8 +71,9 @@ fn serve(loaded: Loaded, logging: Logging) -> Done {
     let done = runtime.block_on(async {
         // Taken first, because a signal during the start must not kill a node that has already
         // bound its ports.
-        let signals = Signals::listen()
-            .map_err(|error| AppError::Failed(format!("cannot take signals: {error}")))?;
+        let signals = Signals::listen().map_err(|error| {
+            AppError::Failed(format!("cannot install signal handlers: {error}"))
+        })?;
         let app = App::start(checked, Some(logging), clock, rng).await?;
         app.run(signals).await
     });

@@ -79,7 +79,7 @@ pub enum OpenError {
     #[error("the envelope is longer than the limit")]
     Oversize,
     /// A wire version that this node does not speak.
-    #[error("the envelope has wire version {0}, which is not spoken here")]
+    #[error("the envelope has wire version {0}, which this node does not support")]
     Version(u16),
     /// Made for another cluster.
     #[error("the envelope belongs to another cluster")]
@@ -97,7 +97,7 @@ pub enum OpenError {
     #[error("the envelope's signature is not the sender's")]
     Signature,
     /// Changed, made for another link, or sealed with another key of the same id.
-    #[error("the envelope does not open under its key")]
+    #[error("the envelope cannot be decrypted with its key")]
     Aead,
     /// Decrypted, but the content is not a list of messages.
     #[error("the envelope's content is not a list of messages")]
@@ -159,7 +159,7 @@ pub enum ValueError {
     #[error("sealed under a key that is not in the ring")]
     UnknownKey,
     /// Changed, or sealed for another purpose or context.
-    #[error("does not open under its key")]
+    #[error("cannot be decrypted with its key")]
     Forged,
 }
 
@@ -180,7 +180,8 @@ pub enum KeyRingError {
     TooLong,
     /// No line has the role `current`.
     #[error(
-        "no key has the role `current`; `castor keys rotate` or a copy from another node helps"
+        "no key has the role `current`; run `castor keys rotate`, or copy the file from another \
+         node"
     )]
     NoCurrent,
     /// Two lines have the same role.

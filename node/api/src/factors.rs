@@ -212,11 +212,12 @@ pub struct Moved {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Doubt {
     /// It is in no source of accounts.
-    #[error("nobody has this name")]
+    #[error("no such user")]
     Nobody,
     /// Not every source of accounts can be asked for it.
     #[error(
-        "nobody with this name has a second factor or a session, and Castor cannot look it up in every directory"
+        "no user with this name has a second factor or a session, and not every directory can be \
+         searched"
     )]
     Unknown,
     /// Somebody else may be meant.

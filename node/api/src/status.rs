@@ -163,7 +163,7 @@ impl Bootstrap {
     pub fn explain_block(&self) -> Option<&'static str> {
         Some(match self.blocked.as_deref()? {
             "refused" => "a peer has refused it, so a cluster exists already",
-            _ => "it has met no ready node, and no majority of cluster.expect",
+            _ => "it has reached neither a ready node nor a majority of cluster.expect",
         })
     }
 }

@@ -94,7 +94,7 @@ impl Questions {
             .map(|about| ((*about).to_owned(), "1".to_owned()))
             .collect();
         if let Err(error) = self.handle.board().publish(PART, &notes) {
-            tracing::error!(%error, "the other nodes cannot be told what this one answers");
+            tracing::error!(%error, "cannot announce this node's supported queries to its peers");
         }
     }
 

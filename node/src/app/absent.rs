@@ -146,9 +146,10 @@ async fn absent(
     let have_left = first.shows_people && are_few(missing, of);
     trouble.set((missing > 0 && !have_left).then(|| {
         format!(
-            "authn.ldap: the directory {} does not show {missing} of {of} signed-in people that this node has looked for, so \
-             their sessions go on; check base and the rights of bind_dn. If they were removed on purpose, end their sessions \
-             with castor sessions end",
+            "authn.ldap: the directory {} does not return {missing} of {of} logged-in users that \
+             this node has looked up, so their sessions continue; check base and the rights of \
+             bind_dn. If they were removed on purpose, end their sessions with castor sessions \
+             end",
             directory.name(),
         )
     }));

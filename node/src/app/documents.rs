@@ -181,7 +181,7 @@ fn judge_definitions(folder: &ServiceFolder, changes: &[Change]) -> Result<Vec<S
         if let Some(file) = key.parse().ok().and_then(|id: i64| files.get(&id)) {
             let file = file.display();
             notes.push(format!(
-                "{file} has the same id, {key}, and counts more; remove it there"
+                "{file} has the same id, {key}, and takes precedence; remove it there"
             ));
         }
         if let Some(text) = change.content.as_deref() {

@@ -67,7 +67,7 @@ pub(super) async fn follow(documents: Documents, services: Arc<Registry>, rng: R
         if let Some(change) = merge(&documents, &services)
             && let Err(error) = documents.change(vec![change], "castor").await
         {
-            tracing::debug!(%error, "the end of a service's tokens is not stored yet");
+            tracing::debug!(%error, "the revocation of a service's tokens is not stored yet");
         }
     }
 }

@@ -72,7 +72,7 @@ fn says(missing: &Missing) -> String {
         ..
     } = missing;
     let meanwhile = match what.as_str() {
-        PEOPLE => "they cannot sign in, and their sessions go on",
+        PEOPLE => "they cannot log in, and their sessions continue",
         _ => "the last good ones stay in force",
     };
     format!("{missing} of {of} {what} are missing from {place} at once: {meanwhile}; {REMEDY}")

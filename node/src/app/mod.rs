@@ -372,7 +372,7 @@ async fn tell_progress(handle: Handle) {
                         continue;
                     }
                     lifecycle::tell_status(&format!(
-                        "filling: {} of 256 parts, {} tickets",
+                        "bootstrapping: {} of 256 shards, {} tickets",
                         bootstrap.shards, bootstrap.entries
                     ));
                 }

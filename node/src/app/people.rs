@@ -184,7 +184,10 @@ fn try_out(
     for directory in now.iter().filter(is_new) {
         let tried = runtime.block_on(directory.made.try_out());
         tried.map_err(|says| {
-            format!("{says}; the earlier directories stay in force: correct it, or reload the service when it answers")
+            format!(
+                "{says}; the earlier directories stay in force: correct it, or reload the service \
+                 when the directory responds"
+            )
         })?;
     }
     Ok(())

@@ -121,7 +121,7 @@ pub fn plan(
 fn refused(error: &ClusterError) -> AppError {
     match error {
         ClusterError::Network(network::StartError::Bind { .. }) => AppError::failed(format!(
-            "{error}; stop what listens there, or configure another cluster.listen"
+            "{error}; stop the process that listens there, or configure another cluster.listen"
         )),
         ClusterError::Network(_) => {
             AppError::Configuration(vec![format!("cluster.certificate: {error}")])

@@ -105,7 +105,7 @@ impl Sources {
         for version in versions {
             match documents.plain(&version) {
                 Ok(key) => keys.extend(key),
-                Err(error) => tracing::error!(%error, kind, "a key cannot be opened"),
+                Err(error) => tracing::error!(%error, kind, "a key cannot be decrypted"),
             }
         }
         keys

@@ -279,7 +279,7 @@ fn what_is_wrong_is_told_line_by_line_and_only_a_person_can_mend_exit_code_two()
             "http.listen",
             "http.tls.certificate",
         ),
-        (2, "cluster.key=CAS2", "cluster.key", "does not fit its key"),
+        (2, "cluster.key=CAS2", "cluster.key", "not match its key"),
         (2, "cluster.name=other", "cluster.certificate", "other"),
         (
             2,

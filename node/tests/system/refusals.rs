@@ -102,7 +102,11 @@ fn configuration_that_cannot_work_is_refused_before_anything_is_bound() {
         .output()
         .expect("castor runs");
     assert_eq!(early.status.code(), Some(1), "{}", said(&early));
-    assert!(said(&early).contains("valid only from"), "{}", said(&early));
+    assert!(
+        said(&early).contains("not valid for another"),
+        "{}",
+        said(&early)
+    );
 }
 
 #[test]

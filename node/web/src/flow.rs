@@ -36,7 +36,7 @@ pub struct FlowState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FlowError {
     /// It was not made by this cluster, was altered, or is sealed under a key that has been removed.
-    #[error("the form was not made by this cluster")]
+    #[error("the form was not issued by this cluster")]
     Forged,
     /// Older than its lifetime.
     #[error("the form is too old")]

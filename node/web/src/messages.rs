@@ -191,7 +191,7 @@ fn read(path: &Path, known: &Table) -> Result<Table, WebError> {
         .map_err(|_| fail("is not UTF-8 text".into()))?;
     let texts = parse(&text).map_err(fail)?;
     if let Some(key) = texts.keys().find(|key| !known.contains_key(*key)) {
-        return Err(fail(format!("no page has a text named {key}")));
+        return Err(fail(format!("no page has a message named {key}")));
     }
     if texts
         .get("lang")

@@ -223,8 +223,8 @@ async fn judge(
     // Every other release takes newer keys from gossip.
     let current = ring.current().id();
     if hello.wire.max == WireVersion::V2.number() && !hello.keys.contains(&current.0) {
-        tracing::warn!(node = %member.node, "this node's release cannot take the keys that the cluster has changed to: \
-            install the release of the other nodes");
+        tracing::warn!(node = %member.node, "this node's release does not support the cluster's new keys: install the release of \
+             the other nodes");
         return Err(Refusal::Banned);
     }
     drop(ring);

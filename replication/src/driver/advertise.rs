@@ -16,7 +16,7 @@ pub(super) fn follow(shared: &Shared, addresses: &[SocketAddr]) {
     let Some(now) = now.filter(is_news) else {
         return;
     };
-    tracing::info!(%before, %now, "this node's name has another address: the others are told");
+    tracing::info!(%before, %now, "this node's name resolves to a new address: announcing it to the peers");
     shared.advertise.send_replace(now);
     // The links are replaced one after the other, each with a hello that names the new address.
     shared.credentials.send_modify(|_| {});

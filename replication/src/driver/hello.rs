@@ -42,12 +42,12 @@ pub(super) enum NetFatal {
     },
     /// The cluster has none of this node's keys any more.
     #[error(
-        "the cluster has changed all keys that this node has: put what `castor keys export` prints on another node into \
-         `cluster.keyring_file`"
+        "this node has none of the cluster's current keys: put the output of `castor keys export` \
+         on another node into `cluster.keyring_file`"
     )]
     NoCommonKey,
     /// This node was removed from the cluster.
-    #[error("this node is banned from the cluster; `castor members` on another node tells more")]
+    #[error("this node is banned from the cluster; see `castor members` on another node")]
     Banned,
     /// This node and another one have no wire version in common. Both log it, so it fits either of them.
     #[error(

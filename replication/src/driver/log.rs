@@ -15,8 +15,8 @@ fn upgrade(told: Upgrade) {
     match told {
         Upgrade::None => {}
         Upgrade::Open => tracing::info!(
-            "a node of an older release is or was here: nothing is written that it could not read, until \
-             `castor upgrade finish`"
+            "a node of an older release is or was in the cluster: data stays readable for it \
+             until `castor upgrade finish`"
         ),
         Upgrade::Finished => {
             tracing::info!("the upgrade is finished: nodes of older releases are refused");
@@ -67,12 +67,12 @@ pub(super) fn event(event: &Event) {
             tickets = status.entries,
             seconds = status.elapsed / 1_000_000,
             seconds_left = status.left.map(|left| left.div_ceil(1_000_000)),
-            "filling from peers"
+            "bootstrapping from peers"
         ),
         Event::Bootstrapped(status) => tracing::info!(
             tickets = status.entries,
             millis = status.elapsed / 1_000,
-            "filled from peers"
+            "bootstrapped from peers"
         ),
         Event::StartBlocked(why) => start_blocked(*why),
         Event::Drained => tracing::info!("drained"),
@@ -85,7 +85,7 @@ pub(super) fn event(event: &Event) {
             tracing::error!(?key, "two different claims of one ticket were decided");
         }
         Event::DeliverLogout { entry } => {
-            tracing::info!(key = ?entry.key, "tells the applications of a session")
+            tracing::info!(key = ?entry.key, "sending the logout requests of a session")
         }
         Event::Partial { ticket, missing } => {
             tracing::warn!(

@@ -24,10 +24,10 @@ const DAY_MS: u64 = 86_400_000;
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// The cluster name is not a DNS label.
-    #[error("`{0}` is not a cluster name: 1 to 40 characters a-z, 0-9 and - are")]
+    #[error("`{0}` is not a cluster name: use 1 to 40 characters a-z, 0-9 and -")]
     ClusterName(String),
     /// The certificate or key of the authority cannot be read.
-    #[error("the authority's certificate or key cannot be read: {0}")]
+    #[error("the CA certificate or key cannot be read: {0}")]
     Authority(rcgen::Error),
     /// The key that a certificate was asked for cannot be read.
     #[error("the key cannot be read: {0}")]

@@ -30,7 +30,7 @@ pub const ALPN: &[u8] = b"castor/1";
 #[non_exhaustive]
 pub enum IdentityError {
     /// The cluster name is not a DNS label.
-    #[error("`{0}` is not a cluster name: 1 to 40 characters a-z, 0-9 and - are")]
+    #[error("`{0}` is not a cluster name: use 1 to 40 characters a-z, 0-9 and -")]
     ClusterName(String),
     /// The certificate file has no certificate.
     #[error("the certificate file holds no PEM certificate; `castor pki issue` makes one")]
@@ -39,7 +39,7 @@ pub enum IdentityError {
     #[error("the key file holds no PEM private key; `castor pki issue` makes one")]
     NoKey,
     /// The authority file has no certificate.
-    #[error("the authority file holds no PEM certificate; `castor pki init` makes one")]
+    #[error("the CA file holds no PEM certificate; `castor pki init` makes one")]
     NoAuthority,
     /// A PEM section is not a certificate.
     #[error("the certificate cannot be read: {0}")]
@@ -48,7 +48,9 @@ pub enum IdentityError {
     #[error("the certificate's key is not Ed25519; issue another with `castor pki issue`")]
     NotEd25519,
     /// Certificate and key do not belong together.
-    #[error("the certificate does not fit its key; both come from one `castor pki issue`")]
+    #[error(
+        "the certificate does not match its key; both must come from the same `castor pki issue`"
+    )]
     KeyMismatch,
     /// The certificate has expired.
     #[error("the certificate expired {days} days ago; renew it with `castor pki renew`")]
@@ -57,13 +59,15 @@ pub enum IdentityError {
         days: u64,
     },
     /// The certificate is not valid yet.
-    #[error("the certificate is valid only from {hours} hours on; is this machine's clock right?")]
+    #[error(
+        "the certificate is not valid for another {hours} hours; check the clock of this machine"
+    )]
     NotYetValid {
         /// Whole hours until then.
         hours: u64,
     },
     /// Another authority signed it.
-    #[error("the certificate was not issued by the cluster authority in the authority file")]
+    #[error("the certificate was not issued by the cluster CA in the CA file")]
     WrongAuthority,
     /// The certificate lacks a name that it needs.
     #[error("the certificate lacks the name {name}; issue one for this node and cluster")]

@@ -175,16 +175,16 @@ fn a_loss_is_told_for_nodes_zones_and_machines() {
     let one_site_serves = |at, _, one: &mut Hour| if at >= 2 { (one.processor, one.passwords) = (0, 0) };
     let weak = |at, history: &mut History| if at == 0 { history.machine.processors[0].amount = 1_000 };
     for (cluster, says) in [
-        (cluster(1, 7, 400), "If the only node is lost, nobody can sign in, and all sessions end."),
-        (cluster(3, 7, 400), "at 30 % of their processors, which they can carry."),
-        (cluster(3, 7, 400).each(weak), "at 60 % of their processors, which they can carry."),
-        (cluster(3, 7, 1_200), "at 90 % of their processors, so people may have to wait."),
-        (cluster(3, 7, 800).zones("nns"), "at 80 % of their processors, which they can carry; without the zone n they would be at 120 %, so sign-ins would fail."),
-        (cluster(5, 7, 600).zones("nnsss").hours(one_site_serves), "at 60 % of their processors, which they can carry; without the zone s they would be at 30 %."),
-        (cluster(4, 7, 100).zones("nnss").voters(&[1, 3, 4]), "; second factors stop without the zone s, because too many voters are there."),
-        (cluster(3, 7, 400).zones("nnn").voters(&[1, 2, 3]), "at 30 % of their processors, which they can carry."),
+        (cluster(1, 7, 400), "If the only node is lost, nobody can log in, and all sessions end."),
+        (cluster(3, 7, 400), "at 30 % CPU, which they can handle."),
+        (cluster(3, 7, 400).each(weak), "at 60 % CPU, which they can handle."),
+        (cluster(3, 7, 1_200), "at 90 % CPU, so users may have to wait."),
+        (cluster(3, 7, 800).zones("nns"), "at 80 % CPU, which they can handle; without the zone n they would be at 120 %, so logins would fail."),
+        (cluster(5, 7, 600).zones("nnsss").hours(one_site_serves), "at 60 % CPU, which they can handle; without the zone s they would be at 30 %."),
+        (cluster(4, 7, 100).zones("nnss").voters(&[1, 3, 4]), "; MFA loses its quorum without the zone s, because too many voters are there."),
+        (cluster(3, 7, 400).zones("nnn").voters(&[1, 2, 3]), "at 30 % CPU, which they can handle."),
         (cluster(3, 7, 400).sharing(2), "; without the machine of cas1, cas2 they would be at 60 %."),
-        (cluster(3, 7, 400).sharing(3), "at 60 % of their processors, which they can carry; but all nodes share one machine, and would be lost with it."),
+        (cluster(3, 7, 400).sharing(3), "at 60 % CPU, which they can handle; but all nodes share one machine, and would be lost with it."),
     ] {
         let said = &judge(&cluster).sentences[1];
         assert!(said.ends_with(says), "{said}");
@@ -206,14 +206,14 @@ fn only_a_clear_trend_of_four_weeks_gives_a_date() {
     let slow = |_, age, one: &mut Hour| one.sessions = 50_000 - age;
     let full = |_, age, one: &mut Hour| if age == 300 { one.sessions = 100_000 };
     for (cluster, needs_action, says) in [
-        (cluster(3, 90, 10).hours(sessions), false, "The room for sessions runs out first, in about 8 weeks: raise tickets.max_sessions"),
-        (cluster(9, 28, 10).hours(sessions), false, "The room for sessions runs out first, in about 8 weeks"),
+        (cluster(3, 90, 10).hours(sessions), false, "The session limit is reached first, in about 8 weeks: raise tickets.max_sessions"),
+        (cluster(9, 28, 10).hours(sessions), false, "The session limit is reached first, in about 8 weeks"),
         (cluster(3, 26, 10).hours(sessions), false, "It takes four weeks of history to say what runs out first; sessions are nearest to their limit, at 70 %."),
         (cluster(3, 90, 10).hours(sessions).hours(memory), true, "Memory runs out first, in about 2 weeks: give every node more"),
-        (cluster(3, 90, 10).hours(ticket_memory), true, "The memory that all tickets may take runs out first, in about 4 weeks: its limit is fixed"),
-        (cluster(1, 7, 400), true, "It takes four weeks of history to say what runs out first; the processors are nearest to their limit, at 20 %."),
-        (cluster(3, 60, 900).growing(5), true, "The processors that the worst loss leaves run out first, in about 12 weeks."),
-        (cluster(3, 30, 10).hours(full), true, "The room for sessions runs out first, as the peak has already shown"),
+        (cluster(3, 90, 10).hours(ticket_memory), true, "Ticket memory runs out first, in about 4 weeks: its limit is fixed"),
+        (cluster(1, 7, 400), true, "It takes four weeks of history to say what runs out first; CPU is nearest to its limit, at 20 %."),
+        (cluster(3, 60, 900).growing(5), true, "The CPU that is left after the worst failure runs out first, in about 12 weeks."),
+        (cluster(3, 30, 10).hours(full), true, "The session limit is reached first, as the peak has already shown"),
         (cluster(3, 90, 10).hours(weekends), false, "No trend reaches a limit within a year; sessions are nearest to their limit, at 60 %."),
         (cluster(3, 28, 10).hours(upgraded), false, "No trend"),
         (cluster(3, 90, 10).hours(spike), false, "No trend"),

@@ -11,10 +11,11 @@ pub(super) fn state(picture: &Picture) -> Outcome {
     let names = &picture.without_duo;
     let missing = (!names.is_empty()).then(|| {
         let says = format!(
-            "Nobody who needs Duo can sign in at applications that accept nothing else, such as {}.",
+            "Users who need Duo cannot log in to services that accept only Duo, such as {}.",
             names[..names.len().min(NAMES_MAX)].join(", ")
         );
-        let remedy = "Fill in `[factors.duo]` on every node, with the `id` that the definitions use; or let them accept another factor.";
+        let remedy = "Configure `[factors.duo]` on every node, with the `id` that the definitions use, or \
+             allow another factor in the definitions.";
         finding("duo", says, remedy)
     });
     let failed = picture.duo_failure.as_ref().map(|why| {

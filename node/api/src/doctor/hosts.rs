@@ -20,11 +20,11 @@ pub fn ending(expires: i64, now: i64) -> Option<String> {
     match expires - now {
         left if left > SOON => None,
         left if left <= 0 => Some(format!(
-            "ended {} ago",
+            "expired {} ago",
             count_of(days.unsigned_abs(), "day", "days")
         )),
         _ => Some(format!(
-            "ends in {}",
+            "expires in {}",
             count_of(days.unsigned_abs(), "day", "days")
         )),
     }
@@ -35,10 +35,18 @@ pub(super) fn certificates(picture: &Picture, now: i64) -> Outcome {
     let asked = picture.status.node.as_str();
     let files = picture.certificates.iter().filter_map(|file| {
         let (key, path) = (&file.key, file.path.display());
-        let says = format!("A certificate in {path} of {asked} {}.", ending(file.expires, now)?);
+        let says = format!(
+            "A certificate in {path} of {asked} {}.",
+            ending(file.expires, now)?
+        );
         let remedy = match key.as_str() {
-            "cluster.certificate" => format!("Run `castor pki renew {asked}` where the authority is, and copy the files to the node."),
-            _ => format!("Replace it in the file of `{key}`; a node takes a changed file without a restart."),
+            "cluster.certificate" => format!(
+                "Run `castor pki renew {asked}` on the host with the cluster CA, and copy the \
+                 files to the node."
+            ),
+            _ => format!(
+                "Replace it in the file of `{key}`. The node reloads the file without a restart."
+            ),
         };
         Some(finding("certificate-ends", says, remedy))
     });
@@ -49,7 +57,8 @@ pub(super) fn certificates(picture: &Picture, now: i64) -> Outcome {
             ending(about.expires?, now)?
         );
         let remedy = format!(
-            "Run `castor pki renew {node}` where the authority is, and copy the files to the node."
+            "Run `castor pki renew {node}` on the host with the cluster CA, and copy the files to \
+             the node."
         );
         Some(finding("certificate-ends", says, remedy))
     });
@@ -106,7 +115,7 @@ pub(super) fn limits(picture: &Picture) -> Outcome {
             about.connections
         );
         let remedy = format!(
-            "Set `LimitNOFILE={}` in the unit of the service, or lower `http.max_connections`.",
+            "Set `LimitNOFILE={}` in the systemd unit, or lower `http.max_connections`.",
             about.connections + OTHER_FILES
         );
         Some(finding("file-limit", says, remedy))
@@ -120,7 +129,7 @@ pub(super) fn space(picture: &Picture) -> Outcome {
         let room = about.room.filter(|room| *room < ROOM)?;
         let says = format!("{node} has less than {} MiB left for logs.", room + 128);
         let remedy = format!(
-            "Make room on the disk of {}; events that cannot be written are lost.",
+            "Free some space on the disk of {}; events that cannot be written are lost.",
             picture.log_folder.display()
         );
         Some(finding("disk-space", says, remedy))
@@ -136,11 +145,12 @@ pub(super) fn programs(settings: &Settings) -> Outcome {
     Outcome::bad(
         "programs-exempt",
         format!(
-            "A stolen password opens applications without a second factor, in any browser, because \
+            "A stolen password gives access to services without MFA, from any browser, because \
              `factors.exempt_protocols` has {}.",
             settings.exempt_programs.join(" and ")
         ),
-        "Remove this, and name the addresses of the programs in `factors.exempt_networks`; or accept the finding.",
+        "Remove this setting and list the IP addresses of the API clients in \
+         `factors.exempt_networks`, or accept the finding.",
     )
 }
 
@@ -150,11 +160,11 @@ pub(super) fn times(settings: &Settings) -> Outcome {
     let seconds = |ms: u64| ms as f64 / 1_000.0;
     if settings.idle_timeout <= PROXY_IDLE {
         let says = format!(
-            "`http.idle_timeout` is {} s, and proxies keep connections for 60 s or longer: a request may meet one that the node \
-             is closing.",
+            "`http.idle_timeout` is {} s, but reverse proxies keep connections for 60 s or \
+             longer: a request may be sent on a connection that the node is closing.",
             seconds(settings.idle_timeout)
         );
-        let remedy = "Set it to 75 s, or longer than the proxy's own limit.";
+        let remedy = "Set it to 75 s, or longer than the reverse proxy's idle timeout.";
         findings.push(finding("timeouts", says, remedy));
     }
     if settings.drain_timeout < settings.request_timeout {
@@ -217,7 +227,7 @@ mod tests {
         assert_eq!(certificates(&with(|_| ()), NOW), Outcome::Good);
         let soon = with(|about| about.expires = Some(NOW + 3 * 86_400));
         let says = only(certificates(&soon, NOW), "certificate-ends");
-        assert_eq!(says, "The certificate of cas2 ends in 3 days.");
+        assert_eq!(says, "The certificate of cas2 expires in 3 days.");
         let mut old = with(|_| ());
         old.certificates.push(Certificates {
             key: "outbound.ca_file".to_owned(),
@@ -225,7 +235,7 @@ mod tests {
             expires: NOW - 86_400,
         });
         let says = only(certificates(&old, NOW), "certificate-ends");
-        assert_eq!(says, "A certificate in /ca.pem of cas1 ended 1 day ago.");
+        assert_eq!(says, "A certificate in /ca.pem of cas1 expired 1 day ago.");
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
         ("Duo", duo::state(picture)),
         ("OpenID Connect", nodes::provider(picture)),
         (
-            "programs without a second factor",
+            "API clients without MFA",
             hosts::programs(&picture.settings),
         ),
         ("certificates", hosts::certificates(picture, now)),

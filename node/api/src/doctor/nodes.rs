@@ -50,7 +50,7 @@ pub(super) fn silent(picture: &Picture) -> Option<String> {
         .collect();
     (!silent.is_empty()).then(|| {
         format!(
-            "{} tells nothing about itself: it has just started, or has another release",
+            "{} reports no details: it has just started, or runs another release",
             silent.join(", ")
         )
     })
@@ -78,7 +78,7 @@ pub(super) fn states(picture: &Picture) -> Outcome {
             );
             findings.push(finding("node-down", says, remedy));
         } else if !matches!(state.as_str(), "ready" | "dead") {
-            let says = format!("{node} takes no requests: it is {state}.");
+            let says = format!("{node} accepts no requests: it is {state}.");
             let remedy = format!("See what `castor status` on {node} says about it.");
             findings.push(finding("node-not-ready", says, remedy));
         }
@@ -156,8 +156,8 @@ pub(super) fn datagrams(picture: &Picture) -> Outcome {
                 let says = format!(
                     "No datagram of more than {size} bytes passes from {from} to {to}; with 1 byte less there would be no link."
                 );
-                let remedy = "Let the network between them carry packets of at least 1,280 bytes, better 1,500: look at the \
-                              MTU of tunnels and at filters for ICMP.";
+                let remedy = "Raise the MTU between them to at least 1,280 bytes, preferably 1,500. Check \
+                     tunnels and ICMP filters.";
                 let pair = [from.as_str(), to.as_str()];
                 findings.push((pair, finding("small-datagrams", says, remedy)));
             }
@@ -276,9 +276,10 @@ pub(super) fn versions(picture: &Picture) -> Outcome {
     if picture.status.upgrade.as_deref() == Some("open") {
         return Outcome::bad(
             "upgrade-open",
-            "The upgrade is not finished: every node can still go back to the release before."
+            "The upgrade is not finished: every node can still be rolled back to the previous \
+             release."
                 .to_owned(),
-            "Run `castor upgrade finish` once you are sure that none will.",
+            "Run `castor upgrade finish` once you no longer need a rollback.",
         );
     }
     Outcome::Good.but(silent(picture))
@@ -321,7 +322,8 @@ pub(super) fn alike(picture: &Picture) -> Outcome {
             What::Settings => (
                 "settings-differ",
                 "settings",
-                "Set these keys the same in `castor.toml` of all nodes, or remove them there and use `castor settings set`.",
+                "Give these settings the same values in `castor.toml` on all nodes, or remove \
+                 them there and use `castor settings set`.",
             ),
             What::Users => (
                 "users-differ",
@@ -362,7 +364,7 @@ fn lacking(picture: &Picture, one: &Lacking) -> Finding {
     finding(
         "settings-differ",
         format!("{without} {have} no `{}`; {with}.", one.key),
-        "Write it into `castor.toml` there, too, or install the node again from `castor setup write --from`.",
+        "Add it to `castor.toml` there, or reinstall the node from `castor setup write --from`.",
     )
 }
 
@@ -372,7 +374,8 @@ pub(super) fn documents(picture: &Picture) -> Outcome {
     let mut findings = Vec::new();
     if !picture.behind.is_empty() {
         let says = format!(
-            "{} and {asked} have different stored definitions or settings for longer than a change needs.",
+            "{} and {asked} have different stored definitions or settings, for longer than \
+             replication should take.",
             listed(&picture.behind)
         );
         let remedy =
@@ -390,7 +393,7 @@ pub(super) fn documents(picture: &Picture) -> Outcome {
         };
         let shown = what.iter().take(HIDDEN_MAX).copied().collect::<Vec<_>>();
         let says = format!(
-            "On {nodes}, files count instead of the stored definitions {}{more}.",
+            "On {nodes}, files override the stored definitions {}{more}.",
             shown.join(", ")
         );
         let remedy = "Remove these files from `services.folder`, give them a higher `evaluationOrder`, or delete the stored definitions.";
@@ -402,13 +405,14 @@ pub(super) fn documents(picture: &Picture) -> Outcome {
 /// Whether a majority of nodes can decide about one-time codes.
 pub(super) fn voters(picture: &Picture) -> Outcome {
     let Some(voters) = &picture.voters else {
-        return Outcome::Untested("nobody needs them".to_owned());
+        return Outcome::Untested("no user needs them".to_owned());
     };
     if voters.is_empty() {
         return Outcome::bad(
             "no-voters",
             "Every one-time code is refused, because `factors.voters` is empty.".to_owned(),
-            "Write the names of three nodes there, the same in the file of every node, and run `systemctl reload castor` on each.",
+            "List the same three nodes there on every node, and run `systemctl reload castor` on \
+             each.",
         );
     }
     let running = running(picture);
@@ -427,10 +431,11 @@ pub(super) fn voters(picture: &Picture) -> Outcome {
     let left = left.take(if running.len() < 3 { 1 } else { 3 });
     let left: Vec<String> = left.map(|node| format!("\"{node}\"")).collect();
     let remedy = format!(
-        "Start or reconnect these nodes, or correct their names in the files of all nodes. Meanwhile, `castor factors \
-         without-quorum --for 4h` lets this node accept codes. If {missing} are off, and stay off for good: set \
-         `factors.voters = [{}]` in `castor.toml` of every node that runs, and run `systemctl reload castor` there. Nobody is \
-         signed out, and codes work after a minute.",
+        "Start or reconnect these nodes, or correct their names in the files of all nodes. \
+         Meanwhile, `castor factors without-quorum --for 4h` lets this node accept codes. If \
+         {missing} are off, and stay off for good: set `factors.voters = [{}]` in `castor.toml` \
+         of every running node, and run `systemctl reload castor` there. No user is logged out, \
+         and codes work after a minute.",
         left.join(", ")
     );
     Outcome::bad(
@@ -447,19 +452,19 @@ pub(super) fn voters(picture: &Picture) -> Outcome {
 pub(super) fn provider(picture: &Picture) -> Outcome {
     let provider = &picture.oidc_provider;
     let clients = match picture.oidc_clients {
-        0 => return Outcome::Untested("no application uses it".to_owned()),
-        1 => "An application speaks".to_owned(),
-        many => format!("{many} applications speak"),
+        0 => return Outcome::Untested("no service uses it".to_owned()),
+        1 => "A service uses".to_owned(),
+        many => format!("{many} services use"),
     };
     let (lacks, remedy) = match (&provider.addresses, provider.signs) {
         (Some(_), true) => return Outcome::Good,
-        (Some(_), false) => ("no key signs", "Run `castor oidc keys init`."),
+        (Some(_), false) => ("there is no signing key", "Run `castor oidc keys init`."),
         (None, _) => (
             "`http.public_url` is not set",
-            "Run `castor settings set http.public_url URL` with the address that people open.",
+            "Run `castor settings set http.public_url URL` with the URL that users open.",
         ),
     };
-    let says = format!("{clients} OpenID Connect, but nobody can sign in there: {lacks}.");
+    let says = format!("{clients} OpenID Connect, but OIDC logins fail: {lacks}.");
     Outcome::bad("openid-connect", says, remedy)
 }
 
@@ -480,8 +485,9 @@ fn awake(picture: &Picture, voters: usize, there: &[&String]) -> Outcome {
         Some(seconds) => Outcome::bad(
             "silent-voters",
             format!(
-                "One-time codes cannot be checked for another {seconds} s, because most of `factors.voters` have just started or \
-                 taken another list, or their clocks differ."
+                "One-time codes cannot be checked for another {seconds} s, because most of \
+                 `factors.voters` have just started or loaded a new list of voters, or their \
+                 clocks differ."
             ),
             "Wait. A voter recovers faster if all other voters are running.",
         ),

@@ -57,7 +57,7 @@ pub(super) fn examine(picture: &Picture, now: i64) -> Option<Outcome> {
     silent.retain(|node| !upstreams.nodes.contains_key(*node));
     let untested = (!silent.is_empty()).then(|| {
         let nodes = Vec::from_iter(silent).join(", ");
-        format!("no answer from {nodes}, which may have just started, or have another release")
+        format!("no answer from {nodes}, which may have just started, or run another release")
     });
     Some(Outcome::of(findings).but(untested))
 }
@@ -79,9 +79,9 @@ fn metadata(upstreams: &Upstreams) -> Vec<Finding> {
         .states()
         .filter_map(|(node, state)| Some((node, (&state.name, state.problem.as_ref()?))));
     let findings = by_nodes(problems).map(|(nodes, (name, why))| {
-        let says = format!("{nodes} cannot fetch or use what the provider {name} publishes: {why}.");
-        let remedy = "Check its address in `authn.upstream`, the firewall and `outbound.ca_file`, or tell its operators. A node \
-                      tries again every minute.";
+        let says = format!("{nodes} cannot fetch or use the metadata or keys of the IdP {name}: {why}.");
+        let remedy = "Check its URL in `authn.upstream`, the firewall and `outbound.ca_file`, or contact \
+             its operators. Nodes retry every minute.";
         finding("upstream-metadata", says, remedy)
     });
     findings.collect()
@@ -93,7 +93,8 @@ fn failures(state: &UpstreamState, now: i64) -> Option<Finding> {
     let is_recent = i64::try_from(when / 1_000).is_ok_and(|when| now < when + 3_600);
     let name = &state.name;
     let says = format!(
-        "Nobody has signed in at the provider {name} since the nodes have started. The last attempt: {why}."
+        "No login at the IdP {name} has succeeded since the nodes started. The last attempt: \
+         {why}."
     );
     let remedy = format!("Try it with `castor accounts test --upstream {name}`.");
     (is_recent && state.last_success.is_none()).then(|| finding("upstream-fails", says, remedy))
@@ -103,13 +104,15 @@ fn certificates(state: &UpstreamState, now: i64) -> impl Iterator<Item = Finding
     let name = &state.name;
     let ends = |date: Option<u64>| ending(i64::try_from(date? / 1_000).ok()?, now);
     let theirs = ends(state.certificate_ends).map(|ends| {
-        let says = format!("The last certificate of the provider {name} {ends}.");
-        let remedy = "Ask its operators when they publish a new one; if its metadata is in `saml.metadata_file`, replace that then.";
+        let says = format!("The last certificate of the IdP {name} {ends}.");
+        let remedy = "Ask its operators when they will publish a new one. If you use `saml.metadata_file`, \
+             replace that file then.";
         finding("certificate-ends", says, remedy)
     });
     let own = ends(state.own_certificate_ends).map(|ends| {
-        let says = format!("Castor's certificate for the provider {name} {ends}.");
-        let remedy = "Add a new file to its `saml.key_files`, wait until the provider has the new metadata, then make it the first.";
+        let says = format!("Castor's certificate for the IdP {name} {ends}.");
+        let remedy = "Add a new file to its `saml.key_files`, wait until the IdP has the new metadata, \
+             then move the file to the front of the list.";
         finding("certificate-ends", says, remedy)
     });
     theirs.into_iter().chain(own)
@@ -123,12 +126,12 @@ fn directories(upstreams: &Upstreams, providers: &[UpstreamState]) -> Vec<Findin
     let findings = providers.iter().map(|UpstreamState { name, .. }| {
         let says = match upstreams.without_accounts.contains(name) {
             true => format!(
-                "Nobody can sign in at the provider {name}: Castor cannot search the directory {directory}, so each name may \
-                 be that of an account."
+                "Logins at the IdP {name} fail: Castor cannot search the directory {directory}, \
+                 so it cannot rule out that a user name is taken there."
             ),
             false => format!(
-                "Nobody of the directory {directory} can sign in at the provider {name}: Castor finds people there only with \
-                 their password."
+                "Users of the directory {directory} cannot log in at the IdP {name}: Castor can \
+                 look them up only with their password."
             ),
         };
         let remedy = "Set `bind_dn` and `bind_password_file` for this directory in `authn.ldap`.";
@@ -152,14 +155,17 @@ fn definitions(all: &[UnfitDefinition]) -> Vec<Finding> {
         named.truncate(DEFINITIONS_MAX);
         let named = format!("{}{more}", named.join(", "));
         let why = match unknown {
-            [] => "no provider is allowed that could be used there".to_owned(),
-            names => format!("no provider is called {}", names.join(" or ")),
+            [] => "none of the allowed IdPs can be used".to_owned(),
+            names => format!("no IdP is called {}", names.join(" or ")),
         };
         let says = match has_way {
             true => format!("The `allowedProviders` of {named} have a mistake: {why}."),
-            false => format!("Nobody can sign in to {named}: no password is allowed, and {why}."),
+            false => {
+                format!("Users cannot log in to {named}: passwords are not allowed, and {why}.")
+            }
         };
-        let remedy = "Correct `delegatedAuthenticationPolicy` in the definition, or add the provider to `authn.upstream`.";
+        let remedy = "Correct `delegatedAuthenticationPolicy` in the definition, or add the IdP to \
+             `authn.upstream`.";
         finding("upstream-definition", says, remedy)
     });
     findings.collect()
@@ -171,7 +177,7 @@ fn templates(upstreams: &Upstreams) -> Vec<Finding> {
         nodes.flat_map(|(node, said)| said.templates.iter().map(move |one| (node.as_str(), one)));
     let findings = by_nodes(lacks).map(|(nodes, lacks)| {
         let remedy =
-            "Change this file in `web.template_folder`; a node takes it without a restart.";
+            "Change this file in `web.template_folder`. The node reloads it without a restart.";
         finding(
             "upstream-template",
             format!("On {nodes}, your own {lacks}."),
@@ -267,14 +273,14 @@ mod tests {
             picture(|node, state| state.problem = (node > 1).then(|| "silent".to_owned()));
         assert_eq!(
             found(&picture, "upstream-metadata"),
-            "n2 and n3 cannot fetch or use what the provider partner publishes: silent."
+            "n2 and n3 cannot fetch or use the metadata or keys of the IdP partner: silent."
         );
     }
 
     #[test]
     fn a_certificate_that_ends_at_any_node_is_found_once() {
         let theirs = picture(|_, state| state.certificate_ends = in_days(3));
-        assert!(found(&theirs, "certificate-ends").ends_with("provider partner ends in 3 days."));
+        assert!(found(&theirs, "certificate-ends").ends_with("IdP partner expires in 3 days."));
         let own = picture(|node, state| state.own_certificate_ends = in_days(node * 10));
         assert!(found(&own, "certificate-ends").starts_with("Castor's"));
     }
@@ -283,9 +289,9 @@ mod tests {
     fn a_directory_that_cannot_be_searched_keeps_people_out() {
         let mut picture = picture(|_, _| ());
         picture.upstreams.unsearchable = vec!["ad".to_owned()];
-        assert!(found(&picture, "upstream-directory").starts_with("Nobody of the directory ad"));
+        assert!(found(&picture, "upstream-directory").starts_with("Users of the directory ad"));
         picture.upstreams.without_accounts = vec!["partner".to_owned()];
-        assert!(found(&picture, "upstream-directory").starts_with("Nobody can sign in"));
+        assert!(found(&picture, "upstream-directory").starts_with("Logins at the IdP"));
     }
 
     #[test]

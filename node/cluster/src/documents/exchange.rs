@@ -264,7 +264,7 @@ impl Documents {
             }
             if round % ROUNDS == ROUNDS - 1 {
                 let nodes = lacking.join(", ");
-                tracing::warn!(nodes, "this node waits for the documents of others");
+                tracing::warn!(nodes, "this node is waiting for the documents of its peers");
             }
             sleep(AGAIN).await;
         }
@@ -278,7 +278,7 @@ impl Documents {
         let error = match fetched {
             Ok(Ok(())) => return Some(Found::All),
             Ok(Err(error)) => error,
-            Err(_) => anyhow::anyhow!("it needs longer than {} s", LIMIT.as_secs()),
+            Err(_) => anyhow::anyhow!("it takes longer than {} s", LIMIT.as_secs()),
         };
         // Gossip has told by then what it answers.
         let is_older = match error.downcast_ref() {

@@ -121,23 +121,24 @@ pub struct Saved {
 pub enum ChangeRefusal {
     /// This node has yet to learn what the others have.
     #[error(
-        "this node does not know yet what the others have: try again in a moment, or on another node"
+        "this node has not synchronized with its peers yet: try again in a moment, or on another \
+         node"
     )]
     NotReady,
     /// Nodes of an older release would not have it.
     #[error("{} of a release that keeps no documents: upgrade {} first", are(.0), them(.0))]
     Older(Vec<NodeName>),
     /// Somebody else was faster.
-    #[error("{} has changed this meanwhile: look at that version, then decide again", .0.by())]
+    #[error("{} has changed this in the meantime: review that version, then try again", .0.by())]
     Overtaken(Box<Version>),
     /// The document was deleted, or never there.
-    #[error("there is no such document any more: somebody has deleted it")]
+    #[error("this document no longer exists: it has been deleted")]
     Gone,
     /// It is wrong.
     #[error("{0}")]
     Wrong(String),
     /// Another node cannot take it.
-    #[error("{0} cannot take this (if its release is an earlier one, upgrade it first): {1}")]
+    #[error("{0} rejects this (if it runs an older release, upgrade it first): {1}")]
     WrongThere(NodeName, String),
     /// It is no document.
     #[error(transparent)]
@@ -203,13 +204,13 @@ impl Stored {
         if let Some(aside) = damaged {
             let aside = aside.display();
             lines.push(format!(
-                "the store was damaged and is now {aside}: this node takes the documents of the others; if there are none, \
-                 run castor backup restore"
+                "the store was damaged and is now {aside}: this node copies the documents from \
+                 its peers; if there are none, run castor backup restore"
             ));
         }
         if *unreadable > 0 {
             lines.push(format!(
-                "{unreadable} versions were unreadable: this node takes those of the others"
+                "{unreadable} versions were unreadable: this node copies them from its peers"
             ));
         }
         lines.extend(read_only.as_ref().map(ToString::to_string));
@@ -273,7 +274,8 @@ impl Documents {
         } = parts;
         let differing_nodes = IntGauge::new(
             "castor_documents_differing_nodes",
-            "Nodes that have had other stored definitions or settings than this one for some seconds.",
+            "Nodes whose stored definitions or settings have differed from this node's for \
+             several seconds.",
         )?;
         registry.register(Box::new(differing_nodes.clone()))?;
         let versions = stored.versions().clone();

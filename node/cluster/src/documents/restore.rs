@@ -130,7 +130,7 @@ impl Documents {
         };
         let told = |version: &Version, tell: fn(&Id, &str) -> String| match open(version) {
             Ok(plain) => plain.map(|plain| tell(version.id(), &plain)),
-            Err(_) => Some("(secret that does not open)".to_owned()),
+            Err(_) => Some("(secret that cannot be decrypted)".to_owned()),
         };
         let named = |version: &Version| told(version, naming.says);
         let left_out = self.leave_out(&mut restore);
@@ -227,8 +227,9 @@ impl Documents {
                 let (mut key, _) = StoredKey::read(&plain).map_err(wrong)?;
                 if key.state == KeyState::Active {
                     set_aside = Some(format!(
-                        "the SAML key {} signed when the backup was made, and {} goes on signing here. If applications know only \
-                         the first, run castor saml keys activate {0}",
+                        "the SAML key {} was the signing key when the backup was made, but {} \
+                         remains the signing key here. If SPs know only the first, run castor \
+                         saml keys activate {0}",
                         id.key, signing.key
                     ));
                 }
@@ -347,9 +348,10 @@ fn left_behind(left_out: &[Version]) -> Option<String> {
     (!left_out.is_empty()).then(|| {
         let count = count_of(left_out.len(), "document", "documents");
         format!(
-            "the backup has no key in common with this cluster, so only definitions and settings come along. Left out: {count} \
-             with keys, second factors, names of people or addresses, which --dry-run shows. --secrets brings them, as after \
-             the loss of all nodes"
+            "the backup has no key in common with this cluster, so only definitions and settings \
+             are restored. Left out: {count} with keys, second factors, user names or addresses, \
+             which --dry-run shows. Add --secrets to restore them too, as after the loss of all \
+             nodes"
         )
     })
 }

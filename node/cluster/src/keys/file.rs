@@ -51,8 +51,8 @@ fn parse(text: &str) -> anyhow::Result<(State, Vec<KeyId>)> {
     match lines.next() {
         Some((_, FIRST_LINE)) => {}
         _ => bail!(
-            "this is not a file of version 1: start the node with the release that wrote it, or remove the file to take \
-            the keys of the other nodes"
+            "this is not a file of version 1: start the node with the release that wrote it, or \
+             remove the file to get the keys from the other nodes"
         ),
     }
     let (mut state, mut origin) = (State::default(), Vec::new());
@@ -63,7 +63,7 @@ fn parse(text: &str) -> anyhow::Result<(State, Vec<KeyId>)> {
         }
         let Some(fact) = Fact::parse(line) else {
             bail!(
-                "line {}: not understood; remove the file to take the keys of the other nodes",
+                "line {}: cannot be parsed; remove the file to get the keys from the other nodes",
                 index + 1
             );
         };
@@ -91,7 +91,7 @@ pub(super) fn write(path: &Path, state: &State, origin: &[KeyId]) -> anyhow::Res
     }
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)
-            .with_context(|| format!("cannot make {}", folder.display()))?;
+            .with_context(|| format!("cannot create {}", folder.display()))?;
     }
     files::write(path, text.as_bytes(), PRIVATE)
 }

@@ -53,32 +53,36 @@ pub enum KeyChangeError {
     Busy,
     /// A node may still go back to a release that cannot take new keys.
     #[error(
-        "the way back to an older release is open, and that release cannot take new keys: run castor upgrade finish first"
+        "a rollback is still possible, and the older release does not support new keys: run \
+         castor upgrade finish first"
     )]
     Upgrade,
     /// These nodes have not stored the change.
-    #[error("{} not taken the change yet. Start {}; a node that is gone for good is removed with castor members remove. The \
-        log of a node that runs says what it lacks. Then run the same command again", has(.0), names(.0))]
+    #[error("{} not applied the change yet. Start {}, or run castor members remove for a node that is \
+         gone for good. If the node is running, its log gives the cause. Then run the same \
+         command again", has(.0), names(.0))]
     Missing(Vec<NodeName>),
     /// There are too many keys.
-    #[error("the ring is full: its old keys are needed until {}; make cluster.rotate_keys_after longer, or sessions shorter", .0)]
+    #[error("the key ring is full: its old keys are needed until {}; raise cluster.rotate_keys_after, \
+         or shorten the session lifetime", .0)]
     Full(String),
     /// The key is unknown.
     #[error("there is no such key; castor keys list shows all")]
     Unknown,
     /// The key seals.
-    #[error("this key seals everything new: run castor keys rotate first")]
+    #[error("this is the current key: run castor keys rotate first")]
     Current,
     /// No key is installed that could be used.
     #[error("no key is installed that could be used: run castor keys install first")]
     NoNext,
     /// Sessions that began under the key may still be there.
     #[error(
-        "sessions that began under this key may last until {0}, and would end; --force removes it all the same"
+        "sessions that use this key may last until {0}, and would end; use --force to remove it \
+         anyway"
     )]
     InUse(String),
     /// The node can join already.
-    #[error("{0} is not banned; castor members list shows who is")]
+    #[error("{0} is not banned; castor members list shows the banned nodes")]
     NotBanned(NodeName),
     /// The node that is asked.
     #[error("{0} is this node: run the command on another one")]
@@ -207,7 +211,7 @@ impl Keeper {
         let created = GaugeVec::new(
             Opts::new(
                 "castor_cluster_key_created_timestamp_seconds",
-                "When each key of the cluster key ring was made, by its public id.",
+                "Creation time of each key in the key ring, by public id.",
             ),
             &["key"],
         )?;
@@ -427,7 +431,7 @@ impl Keeper {
     fn needed_until(&self, state: &State, id: Option<KeyId>) -> String {
         let ends = id.and_then(|id| self.ends(state, id));
         ends.map_or_else(
-            || "another key seals".to_owned(),
+            || "another key is current".to_owned(),
             castor_config::clock::stamp,
         )
     }
@@ -506,8 +510,8 @@ impl Keeper {
             let says = format!("{error:#}");
             tracing::error!(
                 error = says,
-                "the cluster's new keys are in force here, but not stored: the other nodes wait for it. \
-                Make node.state_folder writable for the service"
+                "the new cluster keys are in use here but cannot be stored, and the other nodes \
+                 are waiting for that. Make node.state_folder writable for the service"
             );
             // A ban counts on the others all the same. They do not take this node for one that has the new keys.
             let mut told = before;
@@ -544,7 +548,7 @@ impl Keeper {
             .board()
             .publish(notes::PART, &notes::write(state, &self.0.rng))
         {
-            tracing::error!(%error, "the other nodes are not told of the keys");
+            tracing::error!(%error, "cannot announce the keys to the other nodes");
         }
     }
 
@@ -633,16 +637,17 @@ impl Keeper {
             if is_due {
                 let key = self.install_within(PATIENCE).await?;
                 self.use_key(key, PATIENCE).await?;
-                tracing::info!(%key, "the cluster has a new key, because the last one was as old as cluster.rotate_keys_after");
+                tracing::info!(%key, "rotated the cluster key, because it reached the age in \
+                     cluster.rotate_keys_after");
             }
             let removed = self.tidy().await?;
             for key in removed {
-                tracing::info!(%key, "removed a key of the cluster that nothing needs any more");
+                tracing::info!(%key, "removed a cluster key that is no longer needed");
             }
             Ok::<(), KeyChangeError>(())
         };
         if let Err(error) = done.await {
-            tracing::warn!(%error, "the cluster's keys were not changed; this is tried again");
+            tracing::warn!(%error, "the cluster keys were not changed; will retry");
         }
     }
 }

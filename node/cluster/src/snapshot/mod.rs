@@ -120,7 +120,8 @@ impl Snapshots {
         let status = self.handle.status().await?;
         ensure!(
             status.upgrade != Upgrade::Open,
-            "an upgrade is not finished, and nodes of the older release do not take this command: stop the services on all hosts"
+            "an upgrade is not finished, and nodes of the older release do not support this \
+             command: stop the services on all hosts"
         );
         let away: Vec<&str> = status
             .peers
@@ -130,7 +131,7 @@ impl Snapshots {
             .collect();
         ensure!(
             away.is_empty(),
-            "{} cannot be told: start it, or run castor members remove if it is gone for good",
+            "{} cannot be reached: start it, or run castor members remove if it is gone for good",
             away.join(", ")
         );
         let members = members(status.me, &status.peers);
@@ -186,7 +187,10 @@ impl Snapshots {
             Err(error) if self.wanted => {
                 tracing::warn!(error = format!("{error:#}"), "the sessions are not kept");
             }
-            Err(error) => tracing::warn!(error = format!("{error:#}"), "some nodes may go on"),
+            Err(error) => tracing::warn!(
+                error = format!("{error:#}"),
+                "some nodes may still be running"
+            ),
         }
         // Whatever is left did not count.
         let _ = std::fs::remove_file(&part);
@@ -234,7 +238,7 @@ impl Snapshots {
     pub async fn take_back(self) {
         let taken = self.path.with_extension("taken");
         match self.read_together(&taken).await {
-            Ok(Some(count)) => tracing::info!(count, "the sessions from before the stop are back"),
+            Ok(Some(count)) => tracing::info!(count, "restored the sessions from before the stop"),
             Ok(None) => {}
             Err(error) => {
                 let aside = self.path.with_extension("unused");
@@ -300,14 +304,14 @@ impl Snapshots {
         let ahead = self.handle.now().cast_signed() - self.handle.date_now().cast_signed();
         ensure!(
             ahead.abs_diff(ahead_ms) <= AHEAD_MAX_MS,
-            "the clocks of the hosts were set meanwhile"
+            "the clocks of the hosts were changed in the meantime"
         );
         std::fs::rename(&self.path, taken).with_context(|| self.path.display().to_string())?;
         std::fs::File::open(taken.parent().unwrap_or(taken))?.sync_all()?;
         tokio::select! {
             biased;
             gone_on = self.until(&members, half, (Step::Taken, &stop), self.wait) => {
-                gone_on.context("too few of the stopped nodes go on")?;
+                gone_on.context("too few of the stopped nodes are resuming their sessions")?;
             }
             // The others were faster, and have given this node the sessions already.
             _ = progress.wait_for(|progress| progress.bootstrapped) => return Ok(None),

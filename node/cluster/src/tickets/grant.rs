@@ -173,7 +173,7 @@ impl Tickets {
             match self.end_offline(key).await {
                 Ok(()) => ended += 1,
                 Err(error) => {
-                    tracing::warn!(%error, application, "an old session of the application goes on")
+                    tracing::warn!(%error, application, "an old session of the service could not be ended")
                 }
             }
         }

@@ -107,7 +107,7 @@ pub enum TicketError {
     #[error("a limit is reached")]
     Full,
     /// The person has as many sessions as allowed.
-    #[error("the person has as many sessions as they may")]
+    #[error("the user has reached the session limit")]
     TooMany,
     /// This node is not ready; another one can serve the request.
     #[error("this node cannot serve now")]

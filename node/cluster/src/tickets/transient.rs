@@ -19,7 +19,7 @@ impl Replica {
             .map(|kind| ((*kind).to_owned(), "1".to_owned()))
             .collect();
         if let Err(error) = self.handle.board().publish(PART, &notes) {
-            tracing::error!(%error, "the other nodes cannot be told what this one reads");
+            tracing::error!(%error, "cannot announce this node's supported formats to its peers");
         }
     }
 

@@ -361,7 +361,7 @@ mod tests {
         for (known, says) in [
             (json!(true), "known, without a second factor"),
             (json!(false), "no such user"),
-            (Value::Null, "cannot look it up"),
+            (Value::Null, "not every directory"),
         ] {
             let text = with("known", known);
             assert!(text.contains(says), "{text}");

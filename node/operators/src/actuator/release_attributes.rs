@@ -76,7 +76,7 @@ async fn rehearse(actuator: &Actuator, actor: &Actor, wish: &Wish) -> Result<Val
     };
     let url = ServiceUrl::parse(service).map_err(|error| Box::new(bad(error.to_string())))?;
     let Some(registered) = actuator.sso.services.cas_service(&url) else {
-        let says = "no definition covers this service URL; GET registeredServices lists them";
+        let says = "no definition matches this service URL; GET registeredServices lists them";
         return Err(Box::new(refusal(StatusCode::NOT_FOUND, says)));
     };
     let person = person(actuator, actor, username, given(wish.password.as_ref())).await;
@@ -112,7 +112,8 @@ async fn person(
         )
     };
     let Some(password) = password else {
-        let says = "no such user can sign in, or Castor can only find this user with the password: send it in a POST";
+        let says = "no such user can log in, or Castor can only find this user with the password: send \
+             it in a POST";
         let unknown = || {
             (
                 "unknown_user",
@@ -131,7 +132,7 @@ async fn person(
     let attempt = sso.throttle.admit(credential.username(), actor.client);
     let attempt = attempt.map_err(|throttled| {
         let says = format!(
-            "too many sign-ins have failed; try again in {} s, or DELETE throttles",
+            "too many logins have failed; try again in {} s, or DELETE throttles",
             throttled.seconds
         );
         ("throttled", Box::new(refusal(StatusCode::LOCKED, says)))

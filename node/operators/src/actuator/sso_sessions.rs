@@ -214,8 +214,8 @@ async fn end_of(actuator: &Actuator, actor: &Actor, query: &Query) -> Result<Val
     let by_user = given(query.username.as_ref()).is_some();
     if !query.has_type()? && !by_user {
         return Err(Box::new(bad(
-            "say which sessions to end: username=NAME, type=ALL for all of them, or the path ssoSessions/{handle} \
-             for one",
+            "specify which sessions to end: username=NAME, type=ALL for all of them, or the path \
+             ssoSessions/{handle} for one",
         )));
     }
     if given(query.from.as_ref()).is_some() {

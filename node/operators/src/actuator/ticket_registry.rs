@@ -98,7 +98,7 @@ fn kind_of(query: &Query) -> Result<TicketKind, &'static str> {
     }
     let id = given(query.id.as_ref()).unwrap_or_default();
     if id.contains('-') {
-        return Err("id is a handle, as answers of this endpoint have it; ticket ids are secret");
+        return Err("id must be a handle that this endpoint has returned; ticket ids are secret");
     }
     match given(query.kind.as_ref())
         .map(str::to_ascii_uppercase)

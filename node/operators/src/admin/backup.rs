@@ -162,7 +162,7 @@ fn named(id: &Id, plain: &str) -> String {
         SECOND_FACTOR => second_factors(id, plain),
         CONSENT => consents(plain),
         GENERATIONS => "when services were disabled or deleted".to_owned(),
-        NAME_IDS => "persistent names of people at SAML applications".to_owned(),
+        NAME_IDS => "persistent NameIDs of users at SAML SPs".to_owned(),
         SAML_METADATA => "fetched SAML metadata".to_owned(),
         _ => plain.to_owned(),
     }
@@ -170,7 +170,7 @@ fn named(id: &Id, plain: &str) -> String {
 
 fn consents(plain: &str) -> String {
     match Answers::read(plain) {
-        Ok(answers) => format!("what applications may learn about {}", answers.person),
+        Ok(answers) => format!("attribute consents of {}", answers.person),
         Err(_) => "consents that cannot be read".to_owned(),
     }
 }
@@ -212,7 +212,7 @@ fn second_factors(id: &Id, plain: &str) -> String {
         return format!("hardware token {serial}{of_person}");
     }
     if about.stands_for.is_some() {
-        return format!("pass for today{of_person}");
+        return format!("bypass code for today{of_person}");
     }
     if id.key.ends_with("-roles") {
         return format!("roles that IdPs have granted{of_person}");

@@ -46,7 +46,7 @@ impl Admin {
         tokio::time::sleep(SETTLES).await;
         loop {
             if let Err(error) = self.capacity().await {
-                tracing::debug!(%error, "the metrics of capacity stay as they are");
+                tracing::debug!(%error, "the capacity metrics could not be updated");
             }
             tokio::time::sleep(REFRESH).await;
         }

@@ -202,7 +202,7 @@ pub(super) async fn history(
     let versions = stored.history(&Id::new(kind, key)).iter().rev();
     let versions: Vec<Shown> = versions.map(|version| shown(version, None)).collect();
     if versions.is_empty() {
-        return refusal(StatusCode::NOT_FOUND, "there is none, and there never was");
+        return refusal(StatusCode::NOT_FOUND, "no such document has ever existed");
     }
     Json(Versions { versions }).into_response()
 }
@@ -293,5 +293,8 @@ fn names(nodes: &[NodeName]) -> Vec<String> {
 }
 
 fn unknown() -> Response {
-    refusal(StatusCode::NOT_FOUND, "there are services and settings")
+    refusal(
+        StatusCode::NOT_FOUND,
+        "unknown kind of document: use services or settings",
+    )
 }

@@ -309,12 +309,16 @@ pub(super) async fn reset(
     Form(Named { user, force }): Form<Named>,
 ) -> Response {
     if user.trim().is_empty() {
-        return refusal(StatusCode::BAD_REQUEST, "say whose factors to remove");
+        return refusal(
+            StatusCode::BAD_REQUEST,
+            "specify the user whose factors to remove",
+        );
     }
     let user = user.trim();
     if let Some(doubt) = admin.doubt(user).await.filter(|_| !force) {
         let says = format!(
-            "{user}: {doubt}. Look at the spelling. To make a pass for their first one, repeat with --force"
+            "{user}: {doubt}. Check the spelling. To issue a bypass code for enrolling a first \
+             factor, repeat with --force"
         );
         return refusal(StatusCode::NOT_FOUND, says);
     }
@@ -364,7 +368,7 @@ pub(super) async fn import(
     }): Json<Import>,
 ) -> Response {
     if actor.client.is_some() {
-        let says = "only the Unix socket ops.admin_socket takes secrets";
+        let says = "only the Unix socket ops.admin_socket accepts secrets";
         return refusal(StatusCode::FORBIDDEN, says);
     }
     let Ok(factors) = admin.second_factors().cloned() else {

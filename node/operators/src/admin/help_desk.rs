@@ -42,10 +42,10 @@ pub(super) struct Borrower {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotHelped {
     /// They are the person.
-    #[error("somebody else has to do this for you")]
+    #[error("you cannot do this for your own account: ask another operator")]
     Yourself,
     /// Only administrators can.
-    #[error("{0} may see or change more than the help desk: an administrator has to do this")]
+    #[error("{0} has more privileges than the help desk: an administrator has to do this")]
     Operator(String),
     /// The person may be an administrator.
     #[error(
@@ -266,7 +266,10 @@ pub(super) async fn pass(
 ) -> Response {
     let user = user.trim();
     if user.is_empty() {
-        return refusal(StatusCode::BAD_REQUEST, "say who needs a pass");
+        return refusal(
+            StatusCode::BAD_REQUEST,
+            "specify the user who needs a bypass code",
+        );
     }
     if end {
         return match admin.end_day_pass(&helper, user).await {
@@ -277,8 +280,8 @@ pub(super) async fn pass(
     match admin.lend(&helper, user).await {
         Ok(Lent::NoFactor) => {
             let says = format!(
-                "{user} has no second factor that a pass could stand for. Look at the spelling. For somebody who needs their \
-                 first one, use castor factors reset"
+                "{user} has no second factor for a bypass code to replace. Check the spelling. If \
+                 the user needs to enroll a first factor, use castor factors reset"
             );
             refusal(StatusCode::NOT_FOUND, says)
         }

@@ -82,7 +82,7 @@ pub(super) async fn client(
     }
     let names: Vec<&str> = all.iter().map(|one| one.client_id.as_str()).collect();
     let says = match names.as_slice() {
-        [] => "there is none: castor oidc add connects one".to_owned(),
+        [] => "there are no clients: add one with castor oidc add".to_owned(),
         names if names.len() > NAMED_MAX => "castor services list shows all definitions".to_owned(),
         names => format!("there are {}", names.join(", ")),
     };
@@ -172,7 +172,8 @@ pub(super) async fn retire(
         None => no_such_key(&named.kid),
         Some(KeyState::Active) => refusal(
             StatusCode::CONFLICT,
-            "this key signs: activate another one first, and wait two days, because applications keep what they know",
+            "this is the signing key: activate another one first, and wait two days, because \
+             clients cache the keys",
         ),
         Some(KeyState::Published) => {
             let saved = vec![(named.kid, None)];

@@ -55,11 +55,13 @@ pub(super) struct Renamed {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Silent {
     #[error(
-        "{0} does not answer, so nobody knows who has left; nothing has changed. Try again later"
+        "{0} does not respond, so Castor cannot tell which users have left; nothing has changed. \
+         Try again later"
     )]
     Away(&'static str),
     #[error(
-        "{0} finds people only with their password, so nobody knows who has left. Set bind_dn for it"
+        "{0} can look up users only with their password, so Castor cannot tell which users have \
+         left. Set bind_dn for it"
     )]
     Blind(&'static str),
 }
@@ -151,7 +153,7 @@ impl Admin {
         };
         let moved = factors.relocate((&record.person, &now), &record.owner, by);
         if let Err(error) = moved.await? {
-            tracing::warn!(%error, "the second factors of somebody with a new name are lost");
+            tracing::warn!(%error, "the second factors of a renamed user are lost");
             return Ok(same);
         }
         let left = factors.of(user)?;
@@ -168,14 +170,14 @@ impl Admin {
                 }
                 Verdict::Accepted(person, _) => {
                     let says = format!(
-                        "{name}: sessions call this person {}; give that name",
+                        "{name}: this user's name in sessions is {}; use that name",
                         person.id
                     );
                     return refuse(StatusCode::BAD_REQUEST, says);
                 }
                 Verdict::Rejected(Rejection::UnknownUser) => {}
                 Verdict::Rejected(why) | Verdict::Told(why) => {
-                    let says = format!("{name} cannot sign in: {}", why.as_str().replace('_', " "));
+                    let says = format!("{name} cannot log in: {}", why.as_str().replace('_', " "));
                     return refuse(StatusCode::CONFLICT, says);
                 }
                 Verdict::Busy | Verdict::Unavailable(_) => {
@@ -185,10 +187,7 @@ impl Admin {
         }
         match self.is_of_provider(name) || self.people.iter().any(|source| !source.finds_names()) {
             true => Ok(String::new()),
-            false => refuse(
-                StatusCode::NOT_FOUND,
-                format!("{name}: nobody has this name"),
-            ),
+            false => refuse(StatusCode::NOT_FOUND, format!("{name}: no such user")),
         }
     }
 
@@ -206,11 +205,12 @@ impl Admin {
             match source.admit(from).await {
                 Verdict::Accepted(..) => {
                     let remedy = match needs_two {
-                        true => "With factors.reset_needs_two that takes a reset",
-                        false => "If both are the same person, repeat it with --force",
+                        true => "With factors.reset_needs_two, use a reset instead",
+                        false => "If both are the same user, repeat with --force",
                     };
                     let says = format!(
-                        "somebody can still sign in as {from}, and would need no second factor any more after a move to {to}. {remedy}"
+                        "{from} can still log in, and would no longer need a second factor after \
+                         a move to {to}. {remedy}"
                     );
                     return Err(Box::new(refusal(StatusCode::CONFLICT, says)));
                 }

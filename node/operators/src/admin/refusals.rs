@@ -214,7 +214,7 @@ impl Admin {
         let mut clients = snapshot.iter().filter(|one| one.oidc.is_some());
         let sent = clients.find(|one| {
             let id = one.client_id().unwrap_or_default();
-            let begins = format!("Details: {id} wants to send people to {asked}");
+            let begins = format!("Details: {id} sent the redirect URI {asked}");
             refusal.says.contains(&begins)
         });
         if let Some(client) = sent {
@@ -222,14 +222,16 @@ impl Admin {
             let exact = exact.filter(|uris| !uris.is_empty());
             refusal.registered = exact.unwrap_or_else(|| vec![client.service_id.clone()]);
             refusal.says = format!(
-                "{} has another redirect URI in its settings than in its definition. Correct the one that is wrong.",
+                "{} sends a redirect URI that is not in its definition. Correct the client's \
+                 settings or the definition.",
                 client.name
             );
         } else if !asked.contains(':') {
             // Addresses and entity ids have a colon.
-            refusal.says = "No definition has this client id. Correct it in the settings of the application, or connect the \
-                            application with `castor oidc add`."
-                .to_owned();
+            refusal.says =
+                "No definition has this client id. Correct it in the client's settings, or \
+                 register the client with `castor oidc add`."
+                    .to_owned();
         }
     }
 
@@ -391,7 +393,7 @@ pub(super) async fn list(
         Ok(Some(found)) => Json(found).into_response(),
         Ok(None) => refusal(
             StatusCode::BAD_REQUEST,
-            "say who was refused with --user, or give the --reference from the error page",
+            "specify the user with --user, or give the --reference from the error page",
         ),
         Err(hindrance) => hindrance.answer(),
     }

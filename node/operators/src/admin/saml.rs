@@ -181,7 +181,8 @@ pub(super) async fn retire(
         Some((_, key)) if key.state == KeyState::Active => {
             return refusal(
                 StatusCode::CONFLICT,
-                "this key signs: activate another one first, and wait until all applications know it",
+                "this is the signing key: activate another one first, and wait until all SPs have \
+                 it",
             );
         }
         Some(_) => {}

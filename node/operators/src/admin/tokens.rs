@@ -161,7 +161,7 @@ pub(super) async fn import(
     Json(Import { tokens, trial }): Json<Import>,
 ) -> Response {
     if actor.client.is_some() {
-        let says = "only the Unix socket ops.admin_socket takes secrets";
+        let says = "only the Unix socket ops.admin_socket accepts secrets";
         return refusal(StatusCode::FORBIDDEN, says);
     }
     let Ok(factors) = admin.second_factors().cloned() else {
@@ -220,14 +220,17 @@ pub(super) async fn give(
 ) -> Response {
     let user = user.unwrap_or_default().trim().to_owned();
     if user.is_empty() {
-        return refusal(StatusCode::BAD_REQUEST, "say who gets the token");
+        return refusal(
+            StatusCode::BAD_REQUEST,
+            "specify the user who gets the token",
+        );
     }
     let doubt = admin.doubt(&user).await;
     // Somebody without a factor is whom tokens are for.
     let doubt = doubt.filter(|doubt| !force && *doubt != Doubt::NoFactor);
     if let Some(doubt) = doubt {
         let says =
-            format!("{user}: {doubt}. Look at the spelling. If it is right, repeat with --force");
+            format!("{user}: {doubt}. Check the spelling. If it is correct, repeat with --force");
         return refusal(StatusCode::NOT_FOUND, says);
     }
     change(&admin, &actor, &serial, Wish::Give(user)).await

@@ -49,7 +49,7 @@ impl Peer {
     /// The files are read each time, so a renewed certificate takes effect with the next connection.
     pub(super) fn connect(&self) -> io::Result<Link> {
         let HostPort { host, port } = &self.place;
-        let mut last = io::Error::other("the name has no address");
+        let mut last = io::Error::other("the name does not resolve");
         for address in (&**host, *port).to_socket_addrs()? {
             match TcpStream::connect_timeout(&address, PATIENCE) {
                 Ok(stream) => return self.prepare(stream),

@@ -40,220 +40,266 @@ macro_rules! reasons {
 
 reasons! {
     WrongPassword = "wrong_password":
-        "The password was wrong. Let the person type it again, or set a new one.",
+        "The password was wrong. Ask the user to try again, or reset the password.",
     UnknownUser = "unknown_user":
-        "No account has this name. Check the spelling, then look for the account with `castor accounts test NAME`.",
+        "No account has this user name. Check the spelling. An administrator can look it up with \
+         `castor accounts test NAME`.",
     Missing = "missing_from_users_file":
-        "Many people are missing from the users file at once, this one among them, so the file may be incomplete. Repair it, or \
-         run `castor config confirm` if they were removed on purpose.",
+        "This user and many others disappeared from the users file at once, so the file may be \
+         incomplete. An administrator must repair it, or run `castor config confirm` if they \
+         were removed on purpose.",
     OtherOwner = "other_owner":
-        "The user name belongs to an account with another id now. The sessions and tokens of the old one do not work.",
+        "The user name now belongs to an account with another id. The sessions and tokens of the \
+         old account no longer work.",
     Ambiguous = "ambiguous":
-        "Several accounts have this name. Give each a name of its own in the directory.",
+        "Several accounts have this user name. Make the names unique in the directory.",
     Disabled = "disabled":
         "The account is disabled. Enable it in the directory or the users file.",
     NoPassword = "no_password":
-        "The entry of the account has no password to sign in with. Set one in the directory.",
+        "The account has no password. Set one in the directory.",
     NotAllowed = "not_allowed":
-        "The directory does not let this account sign in. Look for the reason in the account's entry and in the \
+        "The directory does not allow this account to log in. Check the account's entry and the \
          directory's log.",
     PasswordExpired = "password_expired":
-        "The password was right but has expired. The person must set a new one.",
+        "The password was correct but has expired. The user must set a new one.",
     MustChange = "must_change_password":
-        "The password was right but must be changed first. The person must set a new one.",
+        "The password was correct but must be changed first. The user must set a new one.",
     AccountEnded = "account_ended":
-        "The account has ended. Extend it in the directory.",
+        "The account has expired. Extend it in the directory.",
     Locked = "locked":
-        "The directory has locked the account after wrong passwords. Unlock it there, or wait.",
+        "The directory has locked the account after too many wrong passwords. Unlock it there, or \
+         wait.",
     OutsideHours = "outside_hours":
-        "The account cannot be used at this hour. Change its hours in the directory.",
+        "The account may not log in at this time of day. Change its logon hours in the directory.",
     NotHere = "not_from_here":
-        "The account cannot be used from this place. Change that in the directory.",
+        "The account may not log in from this location. Change the restriction in the directory.",
     WrongFactor = "wrong_second_factor":
-        "The code of the app was wrong, old or used before. Let the person type the next one. If it is refused, too, let the \
-         phone set its time automatically. If the phone is lost, run `castor factors reset NAME`.",
+        "The code from the authenticator app was wrong, expired or already used. Ask the user to \
+         enter the next one. If that fails too, have the phone set its time automatically. If \
+         the phone is lost, reset MFA with `castor factors reset NAME`.",
     PhoneClock = "wrong_phone_clock":
-        "The code was right for another time: the clock of the phone is wrong. Let the phone set its time automatically, \
-         then the person types the next code.",
+        "The code was valid for another time: the phone's clock is wrong. Have the phone set its \
+         time automatically, then ask the user to enter the next code.",
     WrongToken = "wrong_token_code":
-        "The code of the hardware token was wrong, old or used before. Let the person type the next two codes one after the \
-         other, so that Castor learns how the clock of the token goes. If the token is broken, an administrator can give \
-         another one.",
+        "The code from the hardware token was wrong, expired or already used. Ask the user to \
+         enter the next two codes in a row, which resynchronizes the token. If the token is \
+         broken, an administrator can assign another one.",
     WrongKey = "wrong_security_key":
-        "The answer of the security key was wrong, or came too late. Let the person try again with a key that \
-         `castor factors show NAME` lists.",
+        "The security key's response was invalid or came too late. Ask the user to try again with \
+         a key that `castor factors show NAME` lists.",
     WrongPasskey = "wrong_passkey":
-        "The passkey is unknown or was removed, its owner is gone, or the page was too old or used before. Let the person try again, \
-         or sign in with the password. `castor factors show NAME` lists their keys.",
+        "The passkey is unknown or was removed, its account no longer exists, or the login page \
+         had expired or was already used. Ask the user to try again, or to log in with the \
+         password. `castor factors show NAME` lists the user's keys.",
     KeyNotRegistered = "key_not_registered":
-        "A new security key or passkey was refused. The details say why.",
+        "A new security key or passkey could not be registered. The details say why.",
     PasswordWanted = "password_wanted":
-        "The key does not work without a password, or passkeys.allowed does not mean this person. Let them sign in with the \
-         password; on their account page they can let the key work alone.",
+        "This key cannot be used without a password, or passkeys.allowed does not include this \
+         user. Ask the user to log in with the password. Passwordless login can be enabled for \
+         the key on the account page.",
     WrongRecovery = "wrong_recovery_code":
-        "The recovery code was wrong or used before. Each works once: let the person take the next one. If none is left, run \
-         `castor factors pass NAME` for a day without the phone or key, or `castor factors reset NAME` if it is lost.",
+        "The recovery code was wrong or already used. Each works once, so ask the user to try the \
+         next one. If none is left, issue a bypass code for a day with `castor factors pass \
+         NAME`. If the phone or key is lost, run `castor factors reset NAME`.",
     WrongPass = "wrong_pass":
-        "The pass of the help desk was mistyped, or has ended. `castor factors show NAME` says until when there is one. For \
-         another one, run `castor factors pass NAME`, or `castor factors reset NAME` if the phone or key is lost.",
+        "The bypass code was mistyped or has expired. `castor factors show NAME` shows whether \
+         one is valid, and until when. Issue a new one with `castor factors pass NAME`, or run \
+         `castor factors reset NAME` if the phone or key is lost.",
     FactorThrottled = "too_many_wrong_codes":
         "Too many codes were wrong, so this one was not checked. Wait, or run `castor throttle clear --user NAME`.",
     FactorOff = "codes_off":
-        "Codes are switched off for this person after too many wrong ones. Somebody may know the password: make sure who \
-         is asking, let the person change it, and run `castor factors pass NAME`. Codes work again once the pass is used.",
+        "One-time codes are disabled for this user after too many wrong ones. An attacker may \
+         know the password. Verify the user's identity, have the password changed, and issue a \
+         bypass code with `castor factors pass NAME`. Codes work again once the bypass code is \
+         used.",
     FactorNotNow = "second_factor_not_checked":
-        "The code could not be checked just then, and may have been right. Most of `factors.voters` were down, cut off, or had \
-         just started. Let the person try again; if it stays, an administrator should run `castor doctor`.",
+        "The code may have been correct, but could not be checked. There was no MFA quorum: most \
+         of `factors.voters` were down, unreachable or had just started. Ask the user to try \
+         again. If the problem persists, an administrator should run `castor doctor`.",
     DuoDenied = "duo_denied":
-        "Duo has not confirmed the person: they declined, or a policy at Duo refuses them. Duo's Admin Panel says why.",
+        "Duo denied the login: the user declined, or a Duo policy blocked it. Duo's Admin Panel \
+         says why.",
     DuoDown = "duo_down":
-        "Duo did not answer. Let the person try again; if it stays, an administrator should run `castor doctor`.",
-    DuoBroken = "duo_failed":
-        "Duo did not take Castor's request, or its answer did not fit. Let the person try again; if it stays, an \
+        "Duo did not respond. Ask the user to try again. If the problem persists, an \
          administrator should run `castor doctor`.",
+    DuoBroken = "duo_failed":
+        "Duo rejected Castor's request, or its response was invalid. Ask the user to try again. \
+         If the problem persists, an administrator should run `castor doctor`.",
     DuoNameless = "duo_no_name":
-        "The person lacks the attribute in factors.duo.user_attribute, or its source did not answer. So Duo cannot be asked.",
+        "The user's name at Duo is unknown: the attribute in factors.duo.user_attribute is \
+         missing, or its source did not respond. Check the attribute and its source.",
     DuoMissing = "duo_not_set_up":
-        "The application accepts only Duo, which is not set up. An administrator has to fill in [factors.duo] on every \
-         node, or choose another factor for the application.",
+        "The service accepts only Duo, which is not set up. An administrator must configure \
+         [factors.duo] on every node, or choose another factor for the service.",
     NoFactor = "no_second_factor":
-        "The application wants a second factor that the person does not have. Let them set one up where \
-         factors.setup_networks allows it, or give them a pass with `castor factors reset --force NAME`.",
+        "The service requires a second factor that the user does not have. Ask the user to enroll \
+         one from a network in factors.setup_networks, or issue a bypass code with `castor \
+         factors reset --force NAME`.",
     FactorWanted = "second_factor_wanted":
-        "The application wants a second factor, and the session or program has none. People are asked at the login page.",
+        "The service requires MFA, but the session or API client has not completed it. Users are \
+         prompted for a second factor on the login page.",
     OtherContext = "other_way_of_signing_in":
-        "The SAML application demands a second factor, and its definition lets this person off. Change its \
-         multifactorPolicy, or the application.",
+        "The SAML SP requests MFA, but its service definition exempts this user. An administrator \
+         must change its multifactorPolicy, or the SP's request.",
     UpstreamSilent = "provider_silent":
-        "The other provider did not answer. Let the person try again later, or sign in in another way. `castor doctor` says \
-         whether the nodes reach it.",
+        "The external IdP did not respond. Ask the user to try again later, or to use another \
+         login method. An administrator can check the connection with `castor doctor`.",
     UpstreamInvalid = "provider_answer_invalid":
-        "A message of the other provider does not count; the record says why. An administrator can try the provider with \
-         `castor accounts test --upstream PROVIDER`.",
+        "A message from the external IdP was invalid. The details say why. An administrator can \
+         test the IdP with `castor accounts test --upstream PROVIDER`.",
     UpstreamRefused = "provider_refused":
-        "The other provider has not signed the person in, or they have cancelled there. Its operators know why.",
+        "The external IdP refused the login, or the user cancelled it there. Ask the IdP's \
+         operators for the cause.",
     UpstreamLost = "provider_answer_lost":
-        "The answer of the other provider belonged to no sign-in of this browser, twice. Let the person allow cookies, and open \
-         Castor at the address in http.public_url.",
+        "The external IdP's response matched no pending login in this browser, twice in a row. \
+         Ask the user to allow cookies, and to open Castor at the URL in http.public_url.",
     UpstreamRules = "provider_rules":
-        "The rules in authn.upstream give this person no name; the record says which one. See what the provider sends with \
-         `castor accounts test --upstream PROVIDER`.",
+        "The rules in authn.upstream produce no user name for this user. The details name the \
+         rule. An administrator can see what the IdP sends with `castor accounts test --upstream \
+         PROVIDER`.",
     MalformedCredentials = "malformed_credentials":
-        "The user name or the password is too long or has impossible characters. Let the person type both again.",
+        "The user name or password is too long or contains invalid characters. Ask the user to \
+         enter both again.",
     Throttled = "throttled":
-        "Too many sign-ins have failed, so the password was not checked. Wait, or run `castor throttle clear --user \
-         NAME`.",
+        "Too many logins have failed, so the password was not checked. Wait, or run `castor \
+         throttle clear --user NAME`.",
     ForeignForm = "foreign_form":
-        "The sign-in form came from another host. Let the proxy pass on `Host`, or set http.public_url.",
+        "The login form was submitted from another host. An administrator should make the reverse \
+         proxy forward `Host`, or set http.public_url.",
     TooManySessions = "too_many_sessions":
-        "The person has as many sessions as allowed. End old ones with `castor sessions end --user NAME`.",
+        "The user has reached the session limit. An administrator can end old sessions with \
+         `castor sessions end --user NAME`.",
     Full = "full":
-        "The cluster has as many tickets as it may. Raise tickets.max_sessions if there is memory left.",
+        "The cluster has reached its ticket limit. An administrator can raise \
+         tickets.max_sessions if there is enough memory.",
     TooLarge = "too_large":
-        "The person's attributes are too large for a ticket. Leave long ones out in the source of the attributes.",
+        "The user's attributes are too large for a ticket. An administrator must exclude the \
+         large ones from the attribute source.",
     NotNow = "not_now":
-        "The node could not decide at that moment. Let the person try again; if it stays, run `castor doctor`.",
+        "The node was temporarily unable to handle the request. Ask the user to try again. If the \
+         problem persists, an administrator should run `castor doctor`.",
     MalformedRequest = "malformed_request":
-        "A part of the request is missing, repeated or malformed. Correct the link or the settings of the application.",
+        "A request parameter is missing, repeated or malformed. Correct the link or the service's \
+         settings.",
     NotRegistered = "not_registered":
-        "No service definition covers the application. Look with `castor services find URL`, or `--saml ENTITY-ID`, and add or correct one.",
+        "No service definition matches the service. An administrator can check with `castor \
+         services find URL` (or `--saml ENTITY-ID`), and add or correct a definition.",
     Closed = "closed":
-        "The application is disabled, has expired, or is closed to such a request. Look at its accessStrategy. If it \
-         is missing, `castor services list` says whether its file was refused.",
+        "The service is disabled, has expired, or does not allow this kind of request. An \
+         administrator should check its accessStrategy. If the definition is missing, `castor \
+         services list` shows whether its file was rejected.",
     AccessRefused = "access_refused":
-        "The application does not admit this person. Compare with `castor accounts test NAME --service URL`.",
+        "The service's access rules do not allow this user. An administrator can see which rule \
+         applies with `castor accounts test NAME --service URL`.",
     UnknownAttribute = "unknown_attribute":
-        "An access rule needs an attribute whose values were not all available at login. Let the user log in again; \
-         if that does not help, look at the cause in the details.",
+        "An access rule needs an attribute whose values were not all available at login. Ask the \
+         user to log in again. If that does not help, see the cause in the details.",
     NoUserName = "no_user_name":
-        "The person has no value for the attribute that the application takes as user name. Add the value.",
+        "The user has no value for the attribute that the service uses as the user name. Add the \
+         value to the account.",
     NotFresh = "not_fresh":
-        "The application wants the password for each ticket, and the person came with a session. Let the application \
-         send people to the sign-in with `renew`, too.",
+        "The service validated the ticket with `renew`, but the ticket came from an SSO session. \
+         The service must also send `renew` when it redirects users to the login page.",
     UnknownTicket = "unknown_ticket":
-        "This cluster never issued the ticket. Let the application use the same address of Castor for sign-in and \
-         validation.",
+        "This cluster never issued the ticket. The service must use the same Castor URL for login \
+         and validation.",
     ForgottenTicket = "forgotten_ticket":
-        "The ticket was issued here, but no node knows it any more, mostly because it ended some seconds before. Find \
-         out why the application was slow.",
+        "This cluster issued the ticket but no longer has it, usually because it expired some \
+         seconds earlier. Find out why the service was slow to validate it.",
     ExpiredTicket = "expired_ticket":
-        "The ticket was too old. Find out why the application was slow, or let its tickets live longer with \
-         serviceTicketExpirationPolicy.",
+        "The ticket had expired. Find out why the service was slow to validate it, or raise the \
+         ticket lifetime with serviceTicketExpirationPolicy.",
     UsedTicket = "used_ticket":
-        "The ticket was used before, and each works once. The application validated it twice, or the person reloaded \
-         its page: let the person open the application anew.",
+        "The ticket was already used, and each works once. The service validated it twice, or the \
+         user reloaded the page. Ask the user to open the service again.",
     SessionEnded = "session_ended":
-        "The person's session had ended before the ticket was used. Let the person sign in again.",
+        "The user's session ended before the ticket was used. Ask the user to log in again.",
     OtherApplication = "other_application":
-        "The ticket was issued for another address than the application sent. Let the application send the same \
-         `service` at sign-in and at validation.",
+        "The ticket was issued for a different service URL. The service must send the same \
+         `service` at login and at validation.",
     WrongKind = "wrong_kind":
-        "The application sent a proxy ticket to an address for service tickets. Let it use /proxyValidate.",
+        "The service sent a proxy ticket to an endpoint for service tickets. It must use \
+         /proxyValidate.",
     MayNotProxy = "may_not_proxy":
-        "The application may not get tickets for others. Allow it with the proxyPolicy of its definition.",
+        "The service is not allowed to request proxy tickets. An administrator can allow it with \
+         the proxyPolicy of its definition.",
     CallbackRefused = "callback_refused":
-        "The definition does not allow the address to which the proxy-granting ticket should go. Look at its \
-         proxyPolicy.",
+        "The service definition does not allow this proxy callback URL. An administrator should \
+         check its proxyPolicy.",
     CallbackFailed = "callback_failed":
-        "The application did not accept its proxy-granting ticket. Check that the nodes reach its callback by https.",
+        "The service did not accept its proxy-granting ticket. Check that the nodes can reach its \
+         callback URL over HTTPS.",
     NoMetadata = "no_metadata":
-        "The definition of the SAML application is there, but no usable metadata. `castor saml list` says why.",
+        "The SAML SP has a service definition, but no usable metadata. An administrator can see \
+         why with `castor saml list`.",
     SamlNotSigned = "saml_not_signed":
-        "A SAML message of the application must be signed, and has no signature, or one with SHA-1. Let the application \
-         sign with SHA-256. One that never signs must not promise it in its metadata, with AuthnRequestsSigned.",
+        "The SP's SAML message must be signed, but is unsigned or signed with SHA-1. Configure \
+         the SP to sign with SHA-256. An SP that never signs must not set AuthnRequestsSigned in \
+         its metadata.",
     SamlOtherKey = "saml_other_key":
-        "A SAML message was signed with a key that the metadata of the application does not have. Get its current \
-         metadata, for example with `castor saml add`, or let it sign with the key of its metadata.",
+        "A SAML message was signed with a key that is not in the SP's metadata. An administrator \
+         should import the current metadata, for example with `castor saml add`, or have the SP \
+         sign with the key in its metadata.",
     SamlOtherAddress = "saml_other_address":
-        "The application wants the answer at an address that its metadata does not have. Correct the address in the \
-         application, or get its current metadata, for example with `castor saml add`.",
+        "The SP requested the response at an ACS URL that is not in its metadata. Correct the URL \
+         in the SP, or have an administrator import the current metadata, for example with \
+         `castor saml add`.",
     NotFromApplication = "not_from_application":
-        "A SAML message does not fit the metadata of the application: its signature is wrong, or the address for the \
-         answer is not listed. The record has the details. Get the current metadata of the application.",
+        "A SAML message does not match the SP's metadata: its signature is invalid, or the \
+         response URL is not listed. See the details. An administrator should import the SP's \
+         current metadata.",
     SamlNotPossible = "saml_not_possible":
-        "The SAML application asks for something that it cannot have, so it got an error instead of the person. Change its \
-         settings or its definition.",
+        "The SP requested something that Castor cannot provide, and received a SAML error. Change \
+         the SP's settings or its service definition.",
     MissesAttributes = "application_misses_attributes":
-        "The person came from a SAML application that is said to miss attributes. See what it gets with `castor accounts test \
-         NAME --saml --service ENTITY-ID`. Then add the value to the account, or release the attribute.",
+        "The user came from a SAML SP that reportedly lacks attributes. An administrator can see \
+         what it receives with `castor accounts test NAME --saml --service ENTITY-ID`. Then add \
+         the value to the account, or release the attribute.",
     MissesMethod = "application_misses_method":
-        "The person came from a SAML application that is said to want another way of signing in, mostly a second factor. See \
-         what the person has with `castor factors show NAME`.",
+        "The user came from a SAML SP that reportedly requires another login method, usually MFA. \
+         `castor factors show NAME` lists the user's factors.",
     MissesPermission = "application_misses_permission":
-        "The person came from a SAML application that is said not to admit them. Its operators decide that, often by \
-         affiliation, entitlement or assurance. See what it gets with `castor accounts test NAME --saml --service ENTITY-ID`.",
+        "The user came from a SAML SP that reportedly denied access. The SP's operators decide \
+         that, often by affiliation, entitlement or assurance. An administrator can see what it \
+         receives with `castor accounts test NAME --saml --service ENTITY-ID`.",
     FailedAtApplication = "failed_at_application":
-        "The person came from a SAML application at which the sign-in is said to have failed. Ask its operators, and let an \
-         administrator run `castor saml metadata check`.",
+        "The user came from a SAML SP where the login reportedly failed. Contact the SP's \
+         operators, and ask an administrator to run `castor saml metadata check`.",
     WrongClient = "wrong_client":
-        "The application did not prove who it is, so it got no tokens. Compare client id and secret in its settings with what \
-         `castor oidc show CLIENT` prints.",
+        "Client authentication failed, so no tokens were issued. An administrator should compare \
+         the client id and secret in the client's settings with the output of `castor oidc show \
+         CLIENT`.",
     SecretThrottled = "too_many_wrong_secrets":
-        "Too many wrong secrets of the application came from this address, so this one was not checked. Correct the secret in \
-         its settings, and wait for a minute, or run `castor throttle clear --user CLIENT-ID`.",
+        "Too many wrong client secrets came from this IP address, so this one was not checked. \
+         Correct the secret in the client's settings. Then wait a minute, or run `castor \
+         throttle clear --user CLIENT-ID`.",
     GrantNotAllowed = "grant_not_allowed":
-        "The application asked for tokens in a way that its definition does not allow. If that is meant, change \
-         supportedGrantTypes or scopes.",
+        "The client requested a grant type or scope that its definition does not allow. To allow \
+         it, an administrator must change supportedGrantTypes or scopes.",
     WrongTokenRequest = "wrong_token_request":
-        "The application sent something else for a code than at the begin: another redirect URI, or another verifier. Correct its \
-         settings, or renew its library.",
+        "The redirect URI or PKCE verifier in the token request does not match the authorization \
+         request. Correct the client's settings, or update its OIDC library.",
     ConsentDeclined = "consent_declined":
-        "The person did not allow the application to learn anything. If they change their mind, let them open the application \
-         anew.",
+        "The user declined to release attributes to the service. To be asked again, the user can \
+         reopen the service.",
     WrongGrant = "wrong_grant":
-        "The application showed a code or token that is not good, so it got no tokens. Let the person open the application anew.",
+        "The client presented an invalid code or token, so no tokens were issued. Ask the user to \
+         open the service again.",
     NoSamlResponse = "no_saml_response":
-        "No response could be written. Look at the log of the node; `castor saml list` shows keys and applications.",
+        "Castor could not create a SAML response. An administrator should check the node's log, \
+         and the keys and SPs in `castor saml list`.",
     AttributesHeldBack = "attributes_held_back":
-        "The person was signed in, but the SAML application may miss attributes. `castor accounts test NAME --saml --service \
-         ENTITY-ID` shows what it would get now.",
+        "The user logged in, but the SAML SP may lack attributes. An administrator can see what \
+         it would receive now with `castor accounts test NAME --saml --service ENTITY-ID`.",
     AttributesReleased = "attributes_released":
-        "The person was signed in, and the SAML application got all that it may expect. If it misses something, ask its \
-         operators to request that in its metadata.",
+        "The user logged in, and the SAML SP received all the attributes that it can expect. If \
+         it needs more, ask its operators to request them in its metadata.",
     ErrorPage = "error_page":
-        "Castor showed an error page. Let the user open the application again. The log of the node may have more under this reference.",
+        "Castor showed an error page. Ask the user to open the service again. The node's log may \
+         have more under this reference.",
     UnknownProxy = "unknown_proxy_granting_ticket":
-        "The proxy-granting ticket is unknown or its session has ended. Let the person sign in again.",
+        "The proxy-granting ticket is unknown or its session has ended. Ask the user to log in \
+         again.",
 }
 
 /// Why a request was refused, and what it was about.

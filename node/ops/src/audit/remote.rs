@@ -142,7 +142,7 @@ impl Remote {
         };
         if let Err(error) = kept {
             let path = file.display();
-            tracing::error!(%path, %error, "waiting audit events cannot be kept over a restart");
+            tracing::error!(%path, %error, "queued audit events cannot be saved for the restart");
         }
     }
 

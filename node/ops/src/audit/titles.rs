@@ -16,13 +16,39 @@ impl Action {
         Self::TicketGrantingTicketDestroyed,
     ];
 
-    /// `SERVICE_TICKET_CREATED` as `Service Ticket Created`.
+    /// `SERVICE_TICKET_CREATED` as `Service Ticket Created`. Abbreviations keep their usual spelling.
     pub fn title(self) -> String {
-        let word = |word: &str| {
+        let words: Vec<String> = self.name().split('_').map(title_case).collect();
+        words.join(" ")
+    }
+}
+
+fn title_case(word: &str) -> String {
+    match word {
+        "CAS" | "MFA" | "OIDC" => word.to_owned(),
+        "IDS" => "IDs".to_owned(),
+        "OAUTH2" => "OAuth 2".to_owned(),
+        "SAML2" => "SAML 2".to_owned(),
+        _ => {
             let (first, rest) = word.split_at_checked(1).unwrap_or((word, ""));
             format!("{first}{}", rest.to_lowercase())
-        };
-        let words: Vec<String> = self.name().split('_').map(word).collect();
-        words.join(" ")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Action, title_case};
+
+    #[test]
+    fn abbreviations_keep_their_usual_spelling() {
+        assert_eq!(
+            Action::SamlNamesImported.title(),
+            "SAML 2 Name IDs Imported"
+        );
+        assert_eq!(Action::TokenRefused.title(), "OAuth 2 Token Refused");
+        for word in ["CAS", "MFA", "OIDC"] {
+            assert_eq!(title_case(word), word);
+        }
     }
 }

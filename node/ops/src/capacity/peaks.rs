@@ -24,7 +24,7 @@ impl Peaks {
                 let path = path.display();
                 tracing::warn!(%path, %error, "new peaks are kept in memory only");
                 let problem =
-                    format!("{path} {error}; to begin anew, remove it and restart the node");
+                    format!("{path} {error}; to start over, remove it and restart the node");
                 (Hours::new(), Some(problem))
             }
         };

@@ -153,7 +153,7 @@ async fn secure(
     }
     let wrong = |says: String| CallError::Tls(target.host.clone(), says);
     let name = ServerName::try_from(target.host.clone())
-        .map_err(|_| wrong("its name cannot be on a certificate".to_owned()))?;
+        .map_err(|_| wrong("its name is not valid in a certificate".to_owned()))?;
     let connector = TlsConnector::from(trust.config.clone());
     let stream = connector.connect(name, stream).await;
     Ok(Box::new(stream.map_err(|error| wrong(message(&error)))?))
@@ -164,7 +164,7 @@ async fn secure(
 fn message(error: &std::io::Error) -> String {
     let says = error.to_string();
     if says.contains("CaUsedAsEndEntity") {
-        "its certificate is that of an authority (CA:TRUE), which a server must not have".to_owned()
+        "its certificate is a CA certificate (CA:TRUE), which a server must not use".to_owned()
     } else {
         says
     }

@@ -10,7 +10,7 @@ pub enum CallError {
     #[error("the URL is not https")]
     Plain,
     /// Too many calls are waiting, or this one waited too long.
-    #[error("too many requests to applications are under way")]
+    #[error("too many requests to services are under way")]
     Busy,
     /// The name has no address, or the look-up took too long.
     #[error("no address was found for {0}")]

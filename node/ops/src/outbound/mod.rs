@@ -396,7 +396,7 @@ fn cause(error: &hyper::Error) -> String {
     let words = match () {
         () if error.is_parse() => "it is not HTTP",
         () if error.is_incomplete_message() => "the connection ended early",
-        () if error.is_timeout() => "the time was up",
+        () if error.is_timeout() => "it timed out",
         () => "the connection broke",
     };
     words.to_owned()

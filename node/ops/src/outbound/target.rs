@@ -71,7 +71,7 @@ impl Target {
                 port.parse()
                     .ok()
                     .filter(|port| *port > 0)
-                    .ok_or(CallError::Url("its port is not one"))?
+                    .ok_or(CallError::Url("its port is invalid"))?
             }
             _ if tls => 443,
             _ => 80,

@@ -39,7 +39,9 @@ impl BindError {
 
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::AddrInUse => "; stop what listens there, or configure another address",
+        io::ErrorKind::AddrInUse => {
+            "; stop the process that listens there, or configure another address"
+        }
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
             "; choose a port above 1023 or a folder the service may write to"
         }

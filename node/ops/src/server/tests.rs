@@ -422,7 +422,7 @@ async fn a_unix_socket_is_private_names_its_peer_and_is_removed() {
     let answer = get_on(&mut stream, "/peer").await;
     assert!(answer.contains(&format!("uid: {}", meta.uid())), "{answer}");
     let taken = bind(&listen, None).unwrap_err().to_string();
-    assert!(taken.contains("stop what listens there"), "{taken}");
+    assert!(taken.contains("stop the process that listens"), "{taken}");
     server.running.stop(Duration::from_secs(1)).await;
     assert!(!path.exists());
 }

@@ -194,7 +194,7 @@ impl Factors {
             Ok(Ok(until)) => Shown::DayPass { until },
             Ok(Err(())) => Shown::Wrong,
             Err(error) => {
-                tracing::warn!(%error, "the use of a pass could not be counted");
+                tracing::warn!(%error, "the use of a bypass code could not be recorded");
                 Shown::NotNow
             }
         })

@@ -79,7 +79,7 @@ impl Factors {
             forgotten = self.change(person, CASTOR, on).await.map(drop);
         }
         if let Err(error) = forgotten {
-            tracing::warn!(%error, "wrong codes could not be forgotten");
+            tracing::warn!(%error, "the count of wrong codes could not be reset");
         }
     }
 

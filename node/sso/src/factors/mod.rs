@@ -78,10 +78,10 @@ pub struct Factors {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// This node has yet to learn what the others know.
-    #[error("this node does not know yet what the others know")]
+    #[error("this node has not synchronized with its peers yet")]
     NotReady,
     /// The document is sealed with a key that this node does not have, or damaged.
-    #[error("the record of the second factors cannot be opened")]
+    #[error("the record of the second factors cannot be decrypted")]
     Closed,
 }
 

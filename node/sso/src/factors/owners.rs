@@ -58,10 +58,10 @@ pub enum Whose {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotMoved {
     /// Nobody has factors under the old name.
-    #[error("nobody has a second factor under this name")]
+    #[error("no user with this name has a second factor")]
     Nothing,
     /// Somebody has factors under the new name.
-    #[error("somebody has second factors under the new name already")]
+    #[error("a user with the new name already has second factors")]
     Taken,
     /// The record changes all the time.
     #[error("the second factors are being changed; try again")]
@@ -120,8 +120,9 @@ impl Factors {
                 }
                 tracing::warn!(
                     source,
-                    "the directory does not tell the id of somebody, who cannot set up a first second factor until it does: check \
-                     that bind_dn may read the attribute in person_id, and that everybody has it"
+                    "the directory returns no id for a user, who therefore cannot enroll a first \
+                     second factor: check that bind_dn may read the attribute in person_id, and \
+                     that every user has it"
                 );
                 return Whose::NotNow;
             }
@@ -170,7 +171,7 @@ impl Factors {
             Ok(old) if old.owner == *id => {
                 match self.relocate((before, person), id, CASTOR).await {
                     Ok(Ok(())) => {
-                        tracing::info!("second factors follow their owner to another user name");
+                        tracing::info!("second factors were moved to their owner's new user name");
                         Whose::Own
                     }
                     // Another sign-in of this person may have moved them just now.
@@ -179,7 +180,7 @@ impl Factors {
                     }
                     Ok(Err(_)) => Whose::Elsewhere,
                     Err(error) => {
-                        tracing::warn!(%error, "second factors could not follow their owner to another user name");
+                        tracing::warn!(%error, "second factors could not be moved to their owner's new user name");
                         Whose::Elsewhere
                     }
                 }
@@ -464,15 +465,17 @@ impl Factors {
                 source,
                 others,
                 of = found,
-                "many people have other ids than this source told, so their second factors go by the user name: if they are \
-                 the same people, run castor factors rebind; otherwise check person_id in authn.ldap"
+                "the ids of many users have changed in this source, so their second factors are \
+                 matched by user name: if they are the same users, run castor factors rebind; \
+                 otherwise check person_id in authn.ldap"
             );
         }
         if found == 1 {
             tracing::warn!(
                 source,
-                "somebody with a second factor has another id than this source told, and nobody else has a factor to compare \
-                 with: if the directory was built anew, run castor factors rebind"
+                "the id of a user with a second factor has changed in this source, and no other \
+                 user has a factor to compare with: if the directory was rebuilt, run castor \
+                 factors rebind"
             );
         }
         known().insert(source.to_owned(), (clock::monotonic(), answer));

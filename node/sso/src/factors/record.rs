@@ -90,13 +90,13 @@ pub fn tidy(name: &str, otherwise: &str) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAdded {
     /// The person has as many as possible.
-    #[error("nobody can have more than {0}")]
+    #[error("a user cannot have more than {0}")]
     Full(usize),
     /// The key calls the person by another name than the keys that were added in the meantime.
     #[error("another security key was added first")]
     Late,
     /// A passkey needs to know whose it is.
-    #[error("the source of the account does not tell its id, or tells another one")]
+    #[error("the source of the account returns no id, or a different one")]
     Owner,
 }
 

@@ -59,7 +59,8 @@ impl Factors {
     pub(super) fn voters(&self) -> Result<Vec<NodeName>, ChangeRefusal> {
         let voters = self.tickets.voters();
         if voters.is_empty() {
-            let says = "factors.voters names no nodes: write the same names, such as three, into the file of every node";
+            let says = "factors.voters is empty: list the same nodes, usually three, in the file of \
+                 every node";
             return Err(ChangeRefusal::Wrong(says.to_owned()));
         }
         Ok(voters)

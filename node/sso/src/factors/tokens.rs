@@ -89,9 +89,7 @@ pub enum NotGiven {
     #[error("{0} has this token")]
     Taken(String),
     /// Somebody has it, so it stays in the list.
-    #[error(
-        "{person} has this token: take it back first, with castor factors tokens take {serial}"
-    )]
+    #[error("{person} has this token: unassign it first, with castor factors tokens take {serial}")]
     Needed {
         /// Who has it.
         person: String,
@@ -99,7 +97,7 @@ pub enum NotGiven {
         serial: String,
     },
     /// Nobody has it.
-    #[error("nobody has this token")]
+    #[error("this token is not assigned")]
     Free,
     /// Another operator was faster.
     #[error("another operator has just changed this; look at the token again")]
@@ -172,7 +170,8 @@ impl Factors {
             match known {
                 Some(known) if known.is_same(&new.token) => not_taken.known.push(serial),
                 Some(_) => not_taken.refused.push(format!(
-                    "{serial}: the list has it with another secret. If this one is right, remove the other first"
+                    "{serial}: is already imported with another secret. If this one is correct, \
+                     remove the other first"
                 )),
                 None if is_twice => not_taken.refused.push(format!("{serial}: is named twice")),
                 None if serial.is_empty() || serial.chars().count() > SERIAL_MAX => {
@@ -192,7 +191,9 @@ impl Factors {
                     let text = serde_json::to_string(&kept);
                     changes.push(Change {
                         id,
-                        content: Some(text.map_err(|error| ChangeRefusal::Wrong(error.to_string()))?),
+                        content: Some(
+                            text.map_err(|error| ChangeRefusal::Wrong(error.to_string()))?,
+                        ),
                         seen: stamp.map_or(Seen::Nothing, Seen::Version),
                     });
                 }

@@ -175,15 +175,12 @@ impl Mail {
         pauses: &'static [Duration],
     ) -> prometheus::Result<Self> {
         let notices = IntCounterVec::new(
-            Opts::new(
-                "castor_mail_notices_total",
-                "Mails to people about their second factors, by outcome.",
-            ),
+            Opts::new("castor_mail_notices_total", "MFA notifications."),
             &["outcome"],
         )?;
         let queued = IntGauge::new(
             "castor_mail_notices_waiting",
-            "Mails that the mail server has yet to take.",
+            "Queued mails; at most 1,000.",
         )?;
         registry.register(Box::new(notices.clone()))?;
         registry.register(Box::new(queued.clone()))?;
@@ -239,7 +236,10 @@ impl Mail {
         let to = to.map_err(|error| NotSent::for_good(format!("{address}: {error}")))?;
         let config = self.0.parts.config.load_full();
         let server = config.mail.server.as_ref().ok_or_else(|| {
-            NotSent::for_good("there is no mail server: write mail.server and mail.from into castor.toml of this node")
+            NotSent::for_good(
+                "no mail server is configured: set mail.server and mail.from in castor.toml of \
+                 this node",
+            )
         })?;
         let notice = Notice {
             what: What::Test,
@@ -325,7 +325,7 @@ impl Mail {
             };
             let sent = tokio::select! {
                 sent = attempt => sent,
-                () = self.closed() => Err(NotSent::for_good("the node stopped before the mail server took it")),
+                () = self.closed() => Err(NotSent::for_good("the node stopped before the mail server accepted it")),
             };
             let error = match sent {
                 Err(error) if error.cause == Cause::Passing => error,

@@ -119,7 +119,7 @@ async fn hand_over(
 ) -> Result<(), NotSent> {
     let letter = message.formatted();
     let unsure = |says: String| NotSent {
-        says: format!("it may have taken the mail: {says}"),
+        says: format!("it may have accepted the mail: {says}"),
         cause: Cause::Unsure,
     };
     match tokio::time::timeout(patience, connection.message(&letter)).await {
@@ -138,7 +138,7 @@ async fn talk(connection: &mut AsyncSmtpConnection, message: &Message) -> Result
     if !addresses.all(|address| address.to_string().is_ascii()) {
         let server = connection.server_info();
         if !server.supports_feature(Extension::SmtpUtfEight) {
-            let says = "it takes no address with other letters than ASCII";
+            let says = "it does not accept non-ASCII addresses (no SMTPUTF8)";
             return Err(NotSent::for_good(says));
         }
         let body = MailParameter::Body(MailBodyParameter::EightBitMime);

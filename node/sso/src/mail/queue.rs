@@ -25,7 +25,7 @@ pub(super) enum Full {
     #[error("too many mails are waiting for the mail server")]
     Everywhere,
     /// For this person.
-    #[error("{TO_ONE_MAX} other mails to this person are waiting for the mail server")]
+    #[error("{TO_ONE_MAX} other mails to this user are waiting for the mail server")]
     ForOne,
 }
 

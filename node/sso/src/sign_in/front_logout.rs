@@ -161,7 +161,7 @@ impl RequestContext<'_> {
             let (name, errand) = round.left.remove(0);
             let Some(stop) = self.stop(&errand, false) else {
                 // Its metadata may have ended meanwhile.
-                tracing::warn!(application = name, "not told of a logout");
+                tracing::warn!(application = name, "logout request not delivered");
                 round.untold = true;
                 continue;
             };
@@ -246,7 +246,7 @@ impl RequestContext<'_> {
         round: FrontChannelLogout,
         error: &TicketError,
     ) -> Response {
-        tracing::warn!(%error, "the browser cannot go to the applications one after the other");
+        tracing::warn!(%error, "the browser cannot be redirected through the services for front-channel logout");
         let last = self.last_stop(&round).filter(|stop| stop.form.is_empty());
         for (name, errand) in round.left {
             let stop = self.stop(&errand, false);

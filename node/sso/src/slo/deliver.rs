@@ -133,10 +133,10 @@ impl Shared {
             Ok(answer) => tracing::debug!(
                 application = notice.name,
                 status = answer.status.as_u16(),
-                "told of a logout"
+                "logout request delivered"
             ),
             Err(error) => {
-                tracing::debug!(application = notice.name, %error, "not told of a logout")
+                tracing::debug!(application = notice.name, %error, "logout request not delivered")
             }
         }
         let result = result.map(|answer| answer.status);

@@ -403,7 +403,7 @@ impl Slo {
     pub async fn finish(&self, limit: Duration) {
         let all = self.shared.waiting.acquire_many(WAITING_MAX);
         if tokio::time::timeout(limit, all).await.is_err() {
-            tracing::info!("other nodes will tell the remaining applications");
+            tracing::info!("other nodes will send the remaining logout requests");
         }
     }
 

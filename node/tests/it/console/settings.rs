@@ -129,7 +129,7 @@ async fn refusals_are_explained_in_both_languages_and_silent_nodes_are_named() {
     let reference = reference.split('<').next().unwrap();
     cluster.audit(0);
     for (language, says) in [
-        ("en", "No service definition covers"),
+        ("en", "No service definition matches"),
         ("de", "Keine Definition passt"),
     ] {
         let mut browser = browser().with("accept-language", language);

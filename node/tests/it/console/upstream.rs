@@ -77,7 +77,7 @@ async fn the_console_shows_a_provider_and_what_does_not_fit_it() {
     assert!(!page.contains("none since the nodes started"), "{page}");
     for part in [
         "0 values of Remote-User",
-        "Nobody can sign in to 9 (Lab): no password is allowed, and no provider is called entra.",
+        "Users cannot log in to 9 (Lab): passwords are not allowed, and no IdP is called entra.",
     ] {
         assert!(page.contains(part), "{part}: {page}");
     }

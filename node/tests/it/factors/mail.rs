@@ -213,7 +213,7 @@ async fn tls_and_a_password_protect_the_way_to_the_server() {
     let cluster = cluster(&[FROM, ("mail.timeout", "5s")]).await;
     let node = &cluster.nodes[0];
     let (code, says) = try_out(node).await;
-    assert!(code == 502 && says.contains("write mail.server"), "{says}");
+    assert!(code == 502 && says.contains("set mail.server"), "{says}");
     let password = tempfile::NamedTempFile::new().unwrap();
     for security in [MailSecurity::Tls, MailSecurity::StartTls] {
         let server = MailServer::start(security, &[]).await;
@@ -269,7 +269,7 @@ async fn a_mail_that_the_server_may_have_taken_comes_twice_at_most() {
     until("the record has it", || !mail_events(&cluster).is_empty()).await;
     let (action, what) = mail_events(&cluster).remove(0);
     assert_eq!(action, "MFA_MAIL_FAILED");
-    assert!(what.contains("it may have taken the mail"), "{what}");
+    assert!(what.contains("it may have accepted the mail"), "{what}");
     assert_eq!(server.letters(2).await.len(), 2);
 }
 

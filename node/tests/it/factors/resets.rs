@@ -207,7 +207,7 @@ async fn a_mistyped_name_gets_no_pass() {
     let node = &cluster.nodes[0];
     let operators = &node.operators;
     for (form, says) in [
-        ("user=profesor", "nobody has this name"),
+        ("user=profesor", "no such user"),
         ("user=professor", "has no second factor to remove"),
         ("user=profesor&force=true", "\"pass\""),
     ] {

@@ -69,7 +69,7 @@ async fn a_token_follows_its_owner_to_another_name() {
         operators.ask_at(Who::Socket, "POST", path, form).await
     };
     let (code, says) = relocate("from=nobody&to=professor").await;
-    assert!(code == 409 && says.contains("nobody: nobody has"), "{says}");
+    assert!(code == 409 && says.contains("nobody: no user"), "{says}");
     let (code, says) = relocate("from=casuser&to=professor").await;
     assert!(code == 409 && says.contains("--force"), "{says}");
     let (code, says) = relocate("from=casuser&to=professor&force=true").await;

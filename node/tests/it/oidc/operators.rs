@@ -53,12 +53,12 @@ async fn a_refusal_says_what_the_application_should_have_sent() {
     for (asked, says, registered) in [
         (
             other[0].1,
-            "another redirect URI",
+            "sends a redirect URI",
             json!([NOTES.redirect_uri]),
         ),
         (
             pattern[0].1,
-            "another redirect URI",
+            "sends a redirect URI",
             json!(["^https://wiki\\.example\\.edu/cb/.*"]),
         ),
         ("nobody", "castor oidc add", Value::Null),

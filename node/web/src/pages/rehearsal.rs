@@ -49,20 +49,20 @@ fn rehearse_in(look: &Look, wanted: &LanguageWishes<'_>) -> Result<(), WebError>
     }
     let warn = render(&Page::Warn(Box::new(full_warn())))?;
     let fields = flow_fields(&full_warn().execution, "proceed");
-    let says = "warn.html: the form must place {{ flow_fields }}, or people cannot continue";
+    let says = "warn.html: the form must place {{ flow_fields }}, or users cannot continue";
     expect(&warn, &[fields], says)?;
     let consent = render(&Page::Consent(Box::new(full_consent())))?;
     let refuse = flow_fields(&full_consent().execution, "refuse");
-    let says = "consent.html: it must place {{ flow_fields }} and {{ refuse_fields }} in forms of their own, or people \
-                cannot answer";
+    let says = "consent.html: it must place {{ flow_fields }} and {{ refuse_fields }} in forms of their \
+         own, or users cannot answer";
     expect(&consent, &[full_consent().allow_fields(), refuse], says)?;
     let told = render(&Page::AttributeNotice(Box::new(full_consent())))?;
     let says =
-        "attribute_notice.html: the form must place {{ flow_fields }}, or people cannot continue";
+        "attribute_notice.html: the form must place {{ flow_fields }}, or users cannot continue";
     expect(&told, &[full_consent().allow_fields()], says)?;
     let expiring = render(&Page::Expiring(Box::new(full_expiring())))?;
     let fields = flow_fields(&full_expiring().execution, "proceed");
-    let says = "expiring.html: the form must place {{ flow_fields }}, or people cannot continue";
+    let says = "expiring.html: the form must place {{ flow_fields }}, or users cannot continue";
     expect(&expiring, &[fields], says)?;
     let changing = render(&Page::NewPassword(Box::new(full_new_password())))?;
     for needed in [
@@ -81,14 +81,14 @@ fn rehearse_in(look: &Look, wanted: &LanguageWishes<'_>) -> Result<(), WebError>
     }
     let notice = render(&Page::FactorNotice(Box::new(full_factor_notice())))?;
     let fields = |event| flow_fields(&full_factor_notice().execution, event);
-    let says = "factor_notice.html: it must place {{ flow_fields }} and {{ setup_fields }} in forms of their own, or people \
-                cannot continue";
+    let says = "factor_notice.html: it must place {{ flow_fields }} and {{ setup_fields }} in forms of \
+         their own, or users cannot continue";
     expect(&notice, &["proceed", "setup"].map(fields), says)?;
     let question = DevicePage::Question(Box::new(device::full_question()));
     let question = render(&Page::Device(Box::new(question)))?;
     let fields = |event| flow_fields(&device::full_question().execution, event);
-    let says = "device.html: it must place {{ yes_fields }} and {{ no_fields }} in forms of their own, or people cannot \
-                answer";
+    let says = "device.html: it must place {{ yes_fields }} and {{ no_fields }} in forms of their own, \
+         or users cannot answer";
     expect(&question, &["proceed", "refuse"].map(fields), says)?;
     for page in plain_pages() {
         render(&page)?;

@@ -81,7 +81,7 @@ pub(super) fn rehearse(render: impl Fn(&Page) -> Result<String, WebError>) -> Re
     if !full.contains(&format!("src=\"{url}\"")) {
         return Err(WebError(
             "signed_out.html: must place the url of every one of `applications` as the src of an \
-             img, or they are never told"
+             img, or they get no logout request"
                 .into(),
         ));
     }

@@ -173,12 +173,13 @@ impl Look {
         let pages = [
             (
                 with_ways(false),
-                "login.html has no links to the other providers; add {% include \"ways.html\" %} to it",
+                "login.html has no links to the external IdPs; add {% include \"ways.html\" %} to \
+                 it",
             ),
             (
                 still_signed_in(),
-                "signed_out.html does not say that people are still signed in at their provider; add \
-                 {% include \"still_signed_in.html\" %} to it",
+                "signed_out.html does not say that users are still logged in at their IdP; add {% \
+                 include \"still_signed_in.html\" %} to it",
             ),
         ];
         let lacks = |(page, _): &(Page, _)| !self.render(page, &wanted).contains(SAMPLE_URL);

@@ -66,7 +66,7 @@ fn a_node_that_is_dead_or_not_ready_is_named() {
     assert!(only(states(&with(without_cas3)), "node-down").contains("cas3 is dead"));
     let draining = with(|picture| picture.status.state = "draining".to_owned());
     let says = only(states(&draining), "node-not-ready");
-    assert_eq!(says, "cas1 takes no requests: it is draining.");
+    assert_eq!(says, "cas1 accepts no requests: it is draining.");
 }
 
 #[test]
@@ -234,7 +234,10 @@ fn nodes_that_lack_documents_or_use_files_instead_are_named() {
         picture.hidden.insert("7 (Wiki-7.json)".to_owned(), nodes);
     });
     let says = only(documents(&hidden), "definition-hidden");
-    assert!(says.starts_with("On cas1 and cas2, files count"), "{says}");
+    assert!(
+        says.starts_with("On cas1 and cas2, files override"),
+        "{says}"
+    );
     assert!(says.contains("7 (Wiki-7.json)"), "{says}");
 }
 
@@ -291,7 +294,7 @@ fn applications_with_openid_connect_need_an_address_and_a_key() {
     };
     assert_eq!(judged(true, true), Outcome::Good);
     let says = only(judged(false, true), "openid-connect");
-    assert!(says.contains("no key signs"), "{says}");
+    assert!(says.contains("there is no signing key"), "{says}");
     let says = only(judged(true, false), "openid-connect");
     assert!(says.contains("http.public_url"), "{says}");
 }

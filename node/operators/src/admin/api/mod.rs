@@ -210,7 +210,7 @@ pub(super) async fn resume(
     if admin.snapshots.is_asked().await {
         return refusal(
             StatusCode::CONFLICT,
-            "castor shutdown is stopping all nodes: start them again when they have ended",
+            "castor shutdown is stopping all nodes: start them again when they have exited",
         );
     }
     let what = admin.handle.node().to_string();

@@ -68,7 +68,7 @@ pub(in crate::admin) async fn end(
     if filter.is_empty() {
         return refusal(
             StatusCode::BAD_REQUEST,
-            "say which sessions to end: handle, user, service, address or older_than",
+            "specify which sessions to end: handle, user, service, address or older_than",
         );
     }
     match admin.end_meant(&actor, filter).await {

@@ -66,7 +66,7 @@ pub(in crate::admin) async fn clear(
     if filter.names_somebody() == filter.all {
         return refusal(
             StatusCode::BAD_REQUEST,
-            "say who may sign in again: handle, user, address, or all=true",
+            "specify which throttles to clear: handle, user, address, or all=true",
         );
     }
     clear_all_of(&admin, &actor, &filter).await

@@ -212,7 +212,7 @@ impl Doctor {
                 let differing: Vec<&str> = differing.into_iter().map(What::noun).collect();
                 let differing = differing.join(" and ");
                 lines.push(format!(
-                    "{node} has other {differing} than {here}; castor doctor names them"
+                    "{node} and {here} have different {differing}; castor doctor names them"
                 ));
             }
             if about.hidden > 0 {
@@ -230,7 +230,7 @@ impl Doctor {
         let text = serde_json::to_string(&self.about(&self.alike()));
         let notes = Notes::from([("now".to_owned(), text.unwrap_or_default())]);
         if let Err(error) = self.handle.board().publish(PART, &notes) {
-            tracing::error!(%error, "the other nodes are not told about this one");
+            tracing::error!(%error, "cannot publish this node's details to its peers");
         }
     }
 
@@ -427,7 +427,7 @@ fn room(folder: &Path) -> Option<u64> {
 pub(super) async fn picture(State(admin): State<Admin>) -> Response {
     match admin.picture().await {
         Ok(Some(picture)) => Json(picture).into_response(),
-        Ok(None) => refusal(StatusCode::NOT_FOUND, "this node has nothing to tell"),
+        Ok(None) => refusal(StatusCode::NOT_FOUND, "this node has no diagnostic data"),
         Err(hindrance) => hindrance.answer(),
     }
 }
@@ -452,7 +452,10 @@ impl Admin {
     /// What differs between the nodes, a line for each.
     pub(super) fn notices(&self) -> Vec<String> {
         let behind = self.behind().into_iter().map(|node| {
-            format!("{node} has other stored definitions or settings for longer than a change needs; see its log")
+            format!(
+                "{node} has different stored definitions or settings, for longer than replication \
+                 should take; see its log"
+            )
         });
         let doctor = self.doctor.iter();
         behind.chain(doctor.flat_map(Doctor::notices)).collect()

@@ -197,7 +197,7 @@ impl Draft {
                     && !uploaded::covers(document, &provider.entity_id) =>
             {
                 let id = &provider.entity_id;
-                let says = format!("this is the metadata of {id}, which is another application");
+                let says = format!("this is the metadata of another service, {id}");
                 Some(Mistake::of_key(uploaded::METADATA, &says))
             }
             Ok(provider) => {

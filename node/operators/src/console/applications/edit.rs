@@ -114,7 +114,8 @@ fn judge(request: &SignedInRequest, draft: &Draft) -> Judged {
     if !draft.base["metadataLocation"].is_null()
         && request.site.admin.saml_applications().iter().any(loses)
     {
-        let says = "other applications get their metadata from this definition: add this one as a new application";
+        let says = "other services get their metadata from this definition: add this one as a new \
+             service";
         judged
             .mistakes
             .push(Mistake::of_key(uploaded::METADATA, says));

@@ -55,10 +55,10 @@ pub enum Denial {
     #[error("its grant has ended")]
     GrantEnded,
     /// A refresh token was used again after its rotation.
-    #[error("the refresh token was replaced before, so two have it: all its tokens have ended")]
+    #[error("the refresh token was reused after rotation, so all tokens of its grant are revoked")]
     TokenReused,
     /// The user has taken the consent back.
-    #[error("the user has taken the consent back")]
+    #[error("the user has revoked consent")]
     ConsentRevoked,
     /// The session has ended, or the cluster cannot do it now.
     #[error(transparent)]

@@ -74,14 +74,15 @@ impl ActiveClient {
         if !self.terms.grants.contains(&kind) {
             return Err(Denial::NotPermitted(match kind {
                 GrantType::AuthorizationCode => {
-                    "supportedGrantTypes of its definition does not name authorization_code"
+                    "supportedGrantTypes of its definition does not include authorization_code"
                 }
-                GrantType::RefreshToken => "its definition gives no refresh tokens any more",
+                GrantType::RefreshToken => "its definition no longer allows refresh tokens",
                 GrantType::ClientCredentials => {
-                    "supportedGrantTypes of its definition does not name client_credentials, or it has no secret"
+                    "supportedGrantTypes of its definition does not include client_credentials, \
+                     or it has no secret"
                 }
                 GrantType::DeviceCode => {
-                    "supportedGrantTypes of its definition does not name device_code"
+                    "supportedGrantTypes of its definition does not include device_code"
                 }
             }));
         }
@@ -252,7 +253,7 @@ impl<'a> TokenUse<'a> {
         }
         if login.offline.is_some() && !self.client.terms.permits(OFFLINE_ACCESS) {
             return Err(Denial::NotPermitted(
-                "`scopes` of its definition does not name offline_access",
+                "`scopes` of its definition does not include offline_access",
             ));
         }
         Ok((found, origin))
@@ -384,7 +385,9 @@ impl<'a> TokenUse<'a> {
         if refusal == Refusal::Used {
             match tickets.end_grants_of(code).await {
                 Ok(()) => self.audit_revocation("its code was used again"),
-                Err(error) => tracing::warn!(%error, "tokens of a code that was used twice go on"),
+                Err(error) => {
+                    tracing::warn!(%error, "the tokens of a reused authorization code could not be revoked")
+                }
             }
         }
         Denial::Ticket(refusal)
@@ -519,7 +522,7 @@ pub async fn end_client_tokens(context: &RequestContext<'_>, user: &str, client_
             }
         }
         if let Err(error) = ended {
-            tracing::warn!(%error, "tokens go on after a consent was taken back");
+            tracing::warn!(%error, "tokens could not be revoked after consent was revoked");
         }
     }
 }

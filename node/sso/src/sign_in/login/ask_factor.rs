@@ -147,7 +147,8 @@ impl RequestContext<'_> {
         }
         if wanted.is_empty() {
             tracing::error!(
-                "an application wants a second factor that cannot be used here; security keys need http.public_url"
+                "a service requires a second factor that cannot be used here; security keys need \
+                 http.public_url"
             );
             return self.error(ErrorKind::Failed);
         }
@@ -234,9 +235,8 @@ impl RequestContext<'_> {
 
     /// Refuses somebody at an application that accepts only Duo, which is not set up.
     fn no_duo(&self, asked: &LoginRequest, who: &str) -> Response {
-        let what =
-            "an application accepts only Duo, and [factors.duo] is not set up, or has another id";
-        tracing::error!("{what}; `castor doctor` names the application");
+        let what = "a service accepts only Duo, and [factors.duo] is not set up, or has another id";
+        tracing::error!("{what}; `castor doctor` names the service");
         let why = Why::new(Reason::DuoMissing, asked.address());
         self.audit_refusal(Action::SecondFactorFailed, Some(who), what, why);
         self.count(Met::Stuck);

@@ -69,7 +69,7 @@ impl RequestContext<'_> {
                 None => authn.identify(&person).await,
             };
             if let Err(error) = consents.allow(&person, &identity, allowed).await {
-                tracing::warn!(%error, "a consent or a notice was not stored, so the person will see the page again");
+                tracing::warn!(%error, "a consent or a notice was not stored, so the user will see the page again");
             }
         });
         let _ = timeout(PATIENCE, storing).await;

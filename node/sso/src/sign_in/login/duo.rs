@@ -107,7 +107,7 @@ impl RequestContext<'_> {
         };
         let (asked, duo) = (waiting.asked, &config.factors.duo);
         let Some(user) = waiting.half.name_at_duo(duo.user_attribute.as_deref()) else {
-            let why = (DuoFailure::Nameless, "the person has no name there");
+            let why = (DuoFailure::Nameless, "the user has no Duo user name");
             return self.not_confirmed(waiting, why).await;
         };
         if asked.duo_policy().on_failure(duo) != FailureMode::Unchecked

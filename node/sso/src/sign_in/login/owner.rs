@@ -119,7 +119,8 @@ impl RequestContext<'_> {
                 && !factors.is_bound(&person, &id)
                 && let Err(error) = factors.bind(&person, &id).await
             {
-                tracing::warn!(%error, "the owner of second factors could not be noted; the next sign-in tries again");
+                tracing::warn!(%error, "the owner of second factors could not be recorded; will retry at the next \
+                     login");
             }
         });
     }

@@ -189,7 +189,8 @@ impl RequestContext<'_> {
         let read = parts.and_then(|(issued, text)| {
             Some((Issued::decode(issued)?, Assertion::read(text).ok()?))
         });
-        let (issued, answer) = read.ok_or_else(|| Denial::unknown("the answer cannot be read"))?;
+        let (issued, answer) =
+            read.ok_or_else(|| Denial::unknown("the WebAuthn response cannot be read"))?;
         let date = issued.date;
         let until = date.saturating_add(VALUE_LIFE_MAX_MS);
         // The sender chooses the date. A later one would keep its claim in memory for longer.
@@ -198,7 +199,7 @@ impl RequestContext<'_> {
             return Err(Denial::new(
                 Failure::Expired,
                 Reason::WrongPasskey,
-                "the page is not of the last hour",
+                "the page is more than an hour old",
             ));
         }
         let challenge = issued.challenge(&signed.execution);
@@ -252,7 +253,8 @@ impl RequestContext<'_> {
                 "the page was used before",
             )),
             (UsedOnce::Undecided, _) => Err(Denial::not_now(
-                "most of the nodes that decide do not answer, or have started after the page was made",
+                "no quorum: most of the nodes do not respond, or started after the page was \
+                 loaded",
             )),
             (UsedOnce::Won, Ok(record)) => Ok((record, is_on_one_side)),
             (UsedOnce::Won, Err(_)) if factors.without_quorum().is_allowed() => {
@@ -298,7 +300,7 @@ impl RequestContext<'_> {
             None => {
                 attempt.failed().await;
                 Err(Denial::unknown(
-                    "nobody has this key, or its answer is wrong",
+                    "the key is unknown, or its response is invalid",
                 ))
             }
         }
@@ -335,7 +337,7 @@ impl RequestContext<'_> {
         if !self.allows_passkey(&to_principal(admitted.clone())) {
             return Err(Denial::wants_password(
                 Reason::PasswordWanted,
-                "passkeys.allowed does not mean this person",
+                "passkeys.allowed does not include this user",
             ));
         }
         // The help desk may have just reset a stolen account.
@@ -350,7 +352,7 @@ impl RequestContext<'_> {
             Self::is_in_force(factors, &record, &admitted.principal.id).await?;
         }
         if proof.may_be_copied {
-            let what = "its count of signatures has not grown";
+            let what = "its signature counter has not increased";
             let who = Some(&*admitted.principal.id);
             self.audit(Action::SecurityKeyCopied, who, what);
         }

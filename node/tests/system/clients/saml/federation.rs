@@ -291,19 +291,19 @@ fn commands_give_reasons(demo: &Demo) {
     for (name, line) in [
         (
             "cocov2-3",
-            "released mail: the application requires it, and has the category code-of-conduct",
+            "released mail: the SP requires it, and has the category code-of-conduct",
         ),
         (
             "cocov2-3",
-            "released pairwise-id: the application asks for it with subject-id:req any",
+            "released pairwise-id: the SP requests it with subject-id:req any",
         ),
         (
             "cocov2-3",
-            "held back norEduPersonNIN: the application requires it, but it is not among",
+            "held back norEduPersonNIN: the SP requires it, but it is not among",
         ),
         (
             "unsigned",
-            "held back mail: the application claims code-of-conduct, and no signature",
+            "held back mail: the SP claims code-of-conduct, but no federation",
         ),
     ] {
         let entity_id = entity_id(name);

@@ -349,7 +349,7 @@ impl Factors {
         if note(&mut record.clone())
             && let Err(error) = self.change(&record.person, &record.person, note).await
         {
-            tracing::warn!(%error, "the count of a security key was not stored");
+            tracing::warn!(%error, "the signature counter of a security key was not stored");
         }
     }
 }

@@ -34,9 +34,10 @@ pub fn work_here(config: &Config, host: &str) -> Result<(), String> {
     match party.id() {
         own if own == host => Ok(()),
         own => Err(format!(
-            "these security keys work only for the host {host}, and here keys are made for {own}. If people sign in at {host} or a \
-             host below it, set factors.key_host = \"{host}\" before anybody registers a key here. Otherwise leave them out: \
-             people have to register their keys anew"
+            "these security keys work only for the host {host}, but this cluster registers keys \
+             for {own}. If users log in at {host} or a subdomain, set factors.key_host = \
+             \"{host}\" before any key is registered here. Otherwise leave them out: users have \
+             to register their keys again"
         )),
     }
 }

@@ -55,7 +55,7 @@ impl RequestContext<'_> {
             Err(refused) => return context.refuse(&refused),
         };
         let failure = if attempt.provider != provider.name() {
-            Cause::Invalid.because("the answer has the state of a sign-in at another provider")
+            Cause::Invalid.because("the response has the state of a login at another IdP")
         } else if !context.is_offered(&asked, provider) {
             return context.form(&asked, None, "");
         } else if !is_own {
@@ -67,7 +67,7 @@ impl RequestContext<'_> {
                     chosen.request.entity = Some(entity);
                     return context.send_to(provider, &asked, chosen).await;
                 }
-                None => Cause::Cancelled.because("nobody was chosen at the discovery service"),
+                None => Cause::Cancelled.because("no IdP was chosen at the discovery service"),
             }
         } else {
             let config = self.sso.config.load_full();
@@ -110,7 +110,7 @@ impl RequestContext<'_> {
         }
         let mut attempt = Attempt::lost(state);
         attempt.request.entity = entity;
-        let failure = Cause::Lost.because("the answer belongs to no open attempt");
+        let failure = Cause::Lost.because("the response matches no pending login");
         self.again_or_fail(provider, (&asked, attempt), failure)
             .await
     }
@@ -130,7 +130,11 @@ impl RequestContext<'_> {
             _ => return self.failed_at(provider, (asked, &attempt), failure, None),
         }
         let (name, why) = (provider.name(), &failure.detail);
-        tracing::info!(provider = name, why, "a sign-in begins again");
+        tracing::info!(
+            provider = name,
+            why,
+            "restarting a login at an external IdP"
+        );
         self.send_to(provider, asked, attempt).await
     }
 
@@ -172,8 +176,8 @@ impl RequestContext<'_> {
                 return self.send_to(provider, asked, attempt).await;
             }
             Need::Force => {
-                let says = "a first second factor needs a new sign-in, which this provider cannot prove; give the person a \
-                            pass, or see counts_as_fresh";
+                let says = "enrolling a first second factor needs a fresh login, which this IdP cannot \
+                     prove; give the user a bypass code, or see counts_as_fresh";
                 return self.failed_at(
                     provider,
                     (asked, &attempt),

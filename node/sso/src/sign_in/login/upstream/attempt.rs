@@ -210,7 +210,7 @@ impl RequestContext<'_> {
             .begin(self.own_address(), text.len())
         {
             return Err(Cause::NotNow.because(
-                "too many sign-ins have begun and not ended; if many people share the address, add it to \
+                "too many unfinished logins; if many users share the IP address, add it to \
                  authn.throttle.shared_addresses",
             ));
         }

@@ -115,7 +115,7 @@ pub(super) async fn received(
         tracing::warn!(
             provider = provider.name(),
             limit,
-            "an answer is longer than http.max_body"
+            "an IdP's response is longer than http.max_body"
         );
         return context.error_as(StatusCode::PAYLOAD_TOO_LARGE, ErrorKind::Request);
     };
