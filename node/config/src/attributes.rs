@@ -125,15 +125,18 @@ impl AttributeSource {
         self.cache().map_err(|says| ("cache", says))?;
         let kinds = [self.url.is_some(), self.file.is_some(), self.ldap.is_some()];
         if kinds.into_iter().filter(|is_there| *is_there).count() != 1 {
-            return wrong("url", "give exactly one of url, file and ldap");
+            return wrong("url", "set exactly one of url, file and ldap");
         }
         if self.url.is_some() != self.query.is_some() {
-            return wrong("query", "needs url, and url needs query: give both or none");
+            return wrong(
+                "query",
+                "needs url, and url needs query: set both or neither",
+            );
         }
         if self.name_column.is_some() != self.value_column.is_some() {
             return wrong(
                 "name_column",
-                "needs value_column, and value_column needs name_column: give both or none",
+                "needs value_column, and value_column needs name_column: set both or neither",
             );
         }
         if !(1..=200).contains(&self.connections) {
@@ -152,7 +155,7 @@ impl AttributeSource {
             if directory.bind_as.is_some() {
                 return wrong(
                     "ldap",
-                    "bind_as: only works for sign-ins, not for a source of attributes; give bind_dn",
+                    "bind_as: works only for logins, not for an attribute source; set bind_dn",
                 );
             }
         }

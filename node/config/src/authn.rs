@@ -135,7 +135,8 @@ impl Authn {
         };
         for name in wanted.filter(|name| !is_there(name)) {
             let says = format!(
-                "handlers: there is no handler {name:?}; give \"file\" or the name of a directory in authn.ldap"
+                "handlers: there is no handler {name:?}; use \"file\" or the name of a directory \
+                 in authn.ldap"
             );
             reader.note_key("authn.attributes", &says);
         }
@@ -148,13 +149,14 @@ impl AuthnThrottle {
         if self.first_delay > self.max_delay {
             reader.note_key(
                 "authn.throttle.first_delay",
-                "is longer than authn.throttle.max_delay; make it at most as long",
+                "is longer than authn.throttle.max_delay; reduce it",
             );
         }
         if self.max_delay > self.window {
             reader.note_key(
                 "authn.throttle.max_delay",
-                "is longer than authn.throttle.window, after which nothing counts; make it at most as long",
+                "is longer than authn.throttle.window, after which failed logins are \
+                 forgotten; reduce it",
             );
         }
     }

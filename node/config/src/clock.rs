@@ -132,7 +132,7 @@ impl Rng {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .fill(bytes),
-            None => getrandom::fill(bytes).expect("the system has no randomness"),
+            None => getrandom::fill(bytes).expect("the system's random number generator failed"),
         }
     }
 

@@ -61,7 +61,7 @@ pub enum Unfit {
     Wrong(String),
     /// The value is right, but the node's own file, environment or command line has the key, and counts more.
     #[error(
-        "{key}: {place} has this key, which counts more than the cluster's value; remove it there"
+        "{key}: {place} has this setting, which overrides the cluster-wide value; remove it there"
     )]
     Hidden {
         /// The key.
@@ -219,7 +219,7 @@ fn shareable(key: &str) -> Result<KeySpec, String> {
     match keys.into_iter().find(|spec| spec.key == key) {
         Some(spec) if spec.shared => Ok(spec),
         Some(_) => Err(format!(
-            "{key}: belongs to each node; set it in the node's own file"
+            "{key}: cannot be set cluster-wide; set it in each node's own file"
         )),
         None => Err(source::unknown(key, &Origin::Default, &known_keys()).0),
     }

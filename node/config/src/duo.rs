@@ -52,13 +52,14 @@ impl FactorsDuo {
     /// Notes values that do not fit together.
     pub(super) fn check(&self, reader: &mut Reader<'_>, public_url: Option<&PublicUrl>) {
         if !Self::can_be_id(&self.id) {
-            let says = "must contain `duo`; write mfa-duo into the definitions instead";
+            let says = "must contain `duo`; use mfa-duo in the service definitions instead";
             reader.note_key("factors.duo.id", says);
         }
         let secret = self.client_secret.as_ref().map(Secret::reveal);
         if !self.is_set_up() {
             if self.client_id.is_some() || secret.is_some() {
-                let says = "must be set to the API hostname in Duo's Admin Panel, because a client is named";
+                let says = "must be set to the API hostname in Duo's Admin Panel, because a Duo client \
+                     is configured";
                 reader.note_key("factors.duo.host", says);
             }
             return;
@@ -73,7 +74,7 @@ impl FactorsDuo {
             }
         }
         if public_url.is_none() {
-            let says = "must be set, because Duo sends people back to it";
+            let says = "must be set, because Duo redirects users back to it";
             reader.note_key("http.public_url", says);
         }
     }

@@ -93,27 +93,28 @@ impl Factors {
         self.duo.check(reader, public_url);
         if self.voters.len() > VOTERS_MAX {
             let says = format!(
-                "names {} nodes; {VOTERS_MAX} are the most",
+                "lists {} nodes; the maximum is {VOTERS_MAX}",
                 self.voters.len()
             );
             reader.note_key("factors.voters", &says);
         }
         let is_word = |one: &&Operator| matches!(one, Operator::Named(name) if EVERYBODY.contains(&name.as_str()));
         if let Some(Operator::Named(name)) = self.demanded_of.iter().find(is_word) {
-            let says = format!("would ask only the user {name}: write * for everybody");
+            let says = format!("would require MFA only for the user {name}: use * for all users");
             reader.note_key("factors.demanded_of", &says);
         }
         let is_part = |one: &Operator| matches!(one, Operator::With { attribute, .. } if attribute.eq_ignore_ascii_case("dc"));
         if self.demanded_of.iter().any(is_part) {
-            let says = "has a part of the name of a group. Such names contain commas, so write the list with brackets \
-                        and quotes: [\"memberOf=cn=staff,dc=example,dc=edu\"]";
+            let says = "contains a fragment of a group DN. DNs contain commas, so write the list with \
+                 brackets and quotes: [\"memberOf=cn=staff,dc=example,dc=edu\"]";
             reader.note_key("factors.demanded_of", says);
         }
         if let (Some(key_host), Some(url)) = (&self.key_host, public_url)
             && !is_above(key_host, url.host())
         {
             let says = format!(
-                "is neither {host} nor a domain above it: no browser would use a security key for it at {host}",
+                "is neither {host} nor one of its parent domains, so browsers would refuse \
+                 security keys at {host}",
                 host = url.host()
             );
             reader.note_key("factors.key_host", &says);
@@ -121,8 +122,8 @@ impl Factors {
         if nobody_votes && !self.demanded_of.is_empty() {
             reader.note_key(
                 "factors.voters",
-                "must name the nodes that decide whether a code was used before, because factors.demanded_of \
-                 is set. Write the same names, such as three, into the file of every node",
+                "must list the nodes that form the quorum for MFA, because factors.demanded_of is \
+                 set. Use the same list, usually of three nodes, on every node",
             );
         }
     }

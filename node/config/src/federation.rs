@@ -83,8 +83,8 @@ section! {
 pub struct Translated(pub BTreeMap<String, String>);
 
 impl Value for Translated {
-    const EXPECTED: &'static str =
-        "an English text, or texts by language such as { en = \"Library\", de = \"Bibliothek\" }";
+    const EXPECTED: &'static str = "a string in English, or strings by language such as { en = \"Library\", de = \
+         \"Bibliothek\" }";
 
     fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
         match value {
@@ -121,8 +121,8 @@ impl Pages {
 }
 
 impl Value for Pages {
-    const EXPECTED: &'static str = "the address of a page, or addresses by language such as \
-        { en = \"https://example.org/en\", de = \"https://example.org/de\" }";
+    const EXPECTED: &'static str = "a URL, or URLs by language such as { en = \"https://example.org/en\", de = \
+         \"https://example.org/de\" }";
 
     fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
         match value {
@@ -259,11 +259,14 @@ fn by_language(
     for (tag, value) in table {
         let tag = language(&toml::Value::String(tag.clone()))?;
         let wrong = |Mismatch(why)| {
-            Mismatch::because(format!("{tag}: {}", why.as_deref().unwrap_or("not a text")))
+            Mismatch::because(format!(
+                "{tag}: {}",
+                why.as_deref().unwrap_or("not a string")
+            ))
         };
         let value = read(value).map_err(wrong)?;
         if all.insert(tag.clone(), value).is_some() {
-            return Err(Mismatch::because(format!("{tag} is there twice")));
+            return Err(Mismatch::because(format!("{tag} appears twice")));
         }
     }
     match all.is_empty() {
@@ -289,8 +292,8 @@ fn line(value: &toml::Value) -> Result<String, Mismatch> {
         let text = text.trim();
         // Otherwise a table with a mistake would become the name of the institution.
         if text.starts_with('{') {
-            let says =
-                "write each text in double quotes, and the whole in single quotes for the shell";
+            let says = "put each string in double quotes, and the whole value in single quotes for the \
+                 shell";
             return Err(Mismatch::because(says));
         }
         let is_unfit = |c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}');
@@ -306,7 +309,7 @@ fn url(value: &toml::Value) -> Result<String, Mismatch> {
     let link = Link::from_toml(&toml::Value::String(line(value)?), Path::new(""));
     let link = link.ok().filter(|Link(link)| link.starts_with("http"));
     link.map(|Link(link)| link)
-        .ok_or_else(|| Mismatch::because("an address begins with https:// and has no blank"))
+        .ok_or_else(|| Mismatch::because("a URL must begin with https:// and contain no spaces"))
 }
 
 #[cfg(test)]
@@ -367,11 +370,14 @@ mod tests {
             ("name = '{ en = Library }'", "double quotes"),
             ("name = {}", "no language"),
             ("name.english = 'a'", "is not a language"),
-            ("name = { en = 'a', EN = 'b' }", "en is there twice"),
+            ("name = { en = 'a', EN = 'b' }", "en appears twice"),
             ("name.en = \"a\\nb\"", "en: use one line"),
             ("name = \"a\\uFFFF\"", "use one line"),
-            ("help_url = 'javascript:alert(1)'", "begins with https://"),
-            ("help_url.de = 'mailto:a@example.org'", "de: an address"),
+            (
+                "help_url = 'javascript:alert(1)'",
+                "must begin with https://",
+            ),
+            ("help_url.de = 'mailto:a@example.org'", "de: a URL"),
             (
                 "logos = [{ url = 'https://a.example/' }]",
                 "needs its width",

@@ -84,7 +84,7 @@ impl Http {
             (None, None) if !self.listen.is_local() => reader.note_key(
                 "http.listen",
                 &format!(
-                    "{} would be plain text on the network; set http.tls.certificate and \
+                    "{} would serve plain HTTP on the network; set http.tls.certificate and \
                      http.tls.key, or listen on 127.0.0.1 or a Unix socket",
                     self.listen
                 ),
@@ -96,10 +96,14 @@ impl Http {
                 "http.primary_listen",
                 "is the same as http.listen; choose another port, such as 8446",
             ),
-            Some(primary) if self.tls.certificate.is_none() && !primary.is_local() => reader.note_key(
-                "http.primary_listen",
-                &format!("{primary} would be plain text on the network; use the address of http.listen with another port"),
-            ),
+            Some(primary) if self.tls.certificate.is_none() && !primary.is_local() => reader
+                .note_key(
+                    "http.primary_listen",
+                    &format!(
+                        "{primary} would serve plain HTTP on the network; use the address of \
+                     http.listen with another port"
+                    ),
+                ),
             _ => {}
         }
         if let Some(url) = &self.public_url

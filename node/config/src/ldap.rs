@@ -195,7 +195,7 @@ impl Directory {
         };
         match servers.iter().find(is_open) {
             Some(server) => Err(format!(
-                "{server}: passwords would travel in clear: use ldaps://, or start_tls = true"
+                "{server}: passwords would be sent unencrypted: use ldaps://, or start_tls = true"
             )),
             None if servers.is_empty() => Err("is empty: name at least one server".to_owned()),
             None => Ok(servers),
@@ -239,16 +239,13 @@ impl Directory {
         self.absent_after().map_err(|says| ("absent_after", says))?;
         self.warn_before().map_err(|says| ("warn_before", says))?;
         if self.base.all().is_empty() {
-            return Err((
-                "base",
-                "is empty: name the entry below which people are".to_owned(),
-            ));
+            return Err(("base", "is empty: set the base DN of the users".to_owned()));
         }
         let filter = filter::Template::parse(&self.filter).map_err(|says| ("filter", says))?;
         if !filter.has_user() {
             return Err((
                 "filter",
-                "has no {user}: it would find everybody".to_owned(),
+                "has no {user}: it would match every user".to_owned(),
             ));
         }
         if let Some(bind_as) = &self.bind_as {
@@ -271,12 +268,12 @@ impl Directory {
                 return Err(("groups.name", says));
             }
             if !filter.has_user() && !filter.has_dn() {
-                let says = "has neither {dn} nor {user}: everybody would be in every group";
+                let says = "has neither {dn} nor {user}: every user would be in every group";
                 return Err(("groups.filter", says.to_owned()));
             }
         }
         if self.bind_dn.is_some() != self.bind_password_file.is_some() {
-            let says = "bind_dn and bind_password_file need each other: set both or none";
+            let says = "set both bind_dn and bind_password_file, or neither";
             return Err(("bind_dn", says.to_owned()));
         }
         if !(1..=200).contains(&self.connections) {
@@ -343,7 +340,8 @@ impl Value for Directories {
         let blind = |one: &&Directory| one.bind_as.is_some() && one.bind_dn.is_none();
         if let Some(one) = all.iter().rev().skip(1).find(blind) {
             let says = format!(
-                "{}: bind_as: without bind_dn it cannot tell which names it knows, so it must be the last directory",
+                "{}: bind_as: without bind_dn, Castor cannot look up whether a user exists, so \
+                 this must be the last directory",
                 one.name
             );
             return Err(Mismatch::because(says));
@@ -393,7 +391,7 @@ mod tests {
                 ),
                 "listed in attributes",
             ),
-            (one("a", "").replace("ldaps", "ldap"), "in clear"),
+            (one("a", "").replace("ldaps", "ldap"), "unencrypted"),
         ] {
             let error = read(&text).unwrap_err();
             assert!(error.contains(says), "{error}");

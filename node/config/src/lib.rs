@@ -227,8 +227,7 @@ impl Config {
         self.web.notice.check(reader);
         let public_url = self.http.public_url.as_ref();
         if public_url.is_none() && !self.authn.upstream.0.is_empty() {
-            let says =
-                "must be set, because the providers in authn.upstream send people back to it";
+            let says = "must be set, because the IdPs in authn.upstream redirect users back to it";
             reader.note_key("http.public_url", says);
         }
         self.factors

@@ -35,7 +35,7 @@ impl Logout {
         if self.redirect_url.as_deref().is_some_and(|url| !is_web(url)) {
             reader.note_key(
                 "logout.redirect_url",
-                "expected an address such as \"https://www.example.org/\"",
+                "expected a URL such as \"https://www.example.org/\"",
             );
         }
     }

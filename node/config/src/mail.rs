@@ -101,7 +101,7 @@ impl Value for MailServer {
             let place = &*in_ascii(rest.strip_suffix('/').unwrap_or(rest));
             if place.contains('@') {
                 let says =
-                    "write the name into mail.user, and the password into mail.password_file";
+                    "put the user name into mail.user, and the password into mail.password_file";
                 return Err(Mismatch::because(says));
             }
             let read = |text: String| HostPort::from_toml(&toml::Value::String(text), base);
@@ -163,7 +163,7 @@ impl HostName {
 }
 
 impl Value for HostName {
-    const EXPECTED: &'static str = "the full name of a host such as \"sso1.example.org\"";
+    const EXPECTED: &'static str = "a fully qualified host name such as \"sso1.example.org\"";
 
     fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
         from_string(value, |text| {
@@ -228,7 +228,7 @@ mod tests {
         for key in ["server", "from", "user", "password_file", "ca_file"] {
             let refused = cluster_settings::check(&format!("mail.{key}")).unwrap_err();
             let says = refused.to_string();
-            assert!(says.contains("belongs to each node"), "{says}");
+            assert!(says.contains("cannot be set cluster-wide"), "{says}");
         }
         assert_eq!(cluster_settings::check("mail.attribute"), Ok(()));
     }

@@ -43,8 +43,8 @@ impl Node {
         let label = label.to_ascii_lowercase();
         NodeName::parse(&label).map_err(|_| {
             format!(
-                "the host name {label:?} cannot name a node; set it to 1 to 32 characters from \
-                 a-z, 0-9 and -"
+                "the host name {label:?} is not a valid node name; set it to 1 to 32 characters \
+                 from a-z, 0-9 and -"
             )
         })
     }

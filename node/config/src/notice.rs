@@ -80,7 +80,7 @@ impl Value for Moment {
 pub struct Note(pub String);
 
 impl Value for Note {
-    const EXPECTED: &'static str = "a text of 1 to 1000 characters";
+    const EXPECTED: &'static str = "a string of 1 to 1000 characters";
 
     fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
         from_string(value, |text| {
@@ -137,10 +137,10 @@ mod tests {
                 "from = 2026-12-24T18:00:00Z\nuntil = 2026-12-24T18:00:00Z",
                 "must be later",
             ),
-            ("text.en = \" \"", "web.notice.text.en: expected a text"),
+            ("text.en = \" \"", "web.notice.text.en: expected a string"),
             (
                 "text.en = \"a\\u0007\"",
-                "web.notice.text.en: expected a text",
+                "web.notice.text.en: expected a string",
             ),
         ] {
             let error = notice(text).unwrap_err();

@@ -59,14 +59,14 @@ const RESERVED_CLAIMS: [&str; 17] = [
 pub enum IgnoredClaim {
     /// `sub`
     #[error(
-        "the service definition decides about sub: set usernameAttributeProvider in each definition"
+        "sub comes from the service definition: set usernameAttributeProvider in each definition"
     )]
     Subject,
     /// Another claim of the protocol.
     #[error("Castor sets this claim itself: remove the entry")]
     Reserved,
     /// Only one of them would be used.
-    #[error("a claim takes one attribute: keep one")]
+    #[error("a claim can have only one attribute: keep one")]
     SeveralAttributes,
 }
 
@@ -103,7 +103,7 @@ pub struct Assigned {
 }
 
 impl Value for Assigned {
-    const EXPECTED: &'static str = "a text such as \"given_name=firstName\"";
+    const EXPECTED: &'static str = "a string such as \"given_name=firstName\"";
 
     fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
         from_string(value, |text| {

@@ -45,7 +45,7 @@ impl Outbound {
     /// Notes values that do not fit together.
     pub(super) fn check(&self, reader: &mut Reader<'_>) {
         if self.proxy.is_none() && !self.no_proxy.is_empty() {
-            reader.note_key("outbound.no_proxy", "has no meaning without outbound.proxy");
+            reader.note_key("outbound.no_proxy", "has no effect without outbound.proxy");
         }
     }
 }

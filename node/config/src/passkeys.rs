@@ -38,23 +38,26 @@ impl Passkeys {
             needs("needs http.public_url, because a passkey works only at one host");
         }
         if config.voters().is_empty() {
-            needs("needs factors.voters: they decide whether an answer was used before");
+            needs(
+                "needs factors.voters, the quorum that prevents a passkey login from being \
+                 replayed",
+            );
         }
         let mut directories = config.authn.ldap.0.iter();
         if let Some(one) =
             directories.find(|one| one.person_id.as_deref().map(str::trim) == Some(""))
         {
             needs(&format!(
-                "the directory {} has an empty person_id, so a passkey would open the account of the next one with a name; \
-                 remove that line",
+                "the directory {} has an empty person_id, so a passkey would also work for a \
+                 later user with the same name; remove that line",
                 one.name
             ));
         }
         let mut directories = config.authn.ldap.0.iter();
         if let Some(one) = directories.find(|one| one.bind_as.is_some() && one.bind_dn.is_none()) {
             needs(&format!(
-                "the directory {} has no bind_dn, so it cannot say without a password whether somebody may still sign in; \
-                 give it one",
+                "the directory {} has no bind_dn, so Castor cannot check without a password \
+                 whether a user may still log in; set bind_dn",
                 one.name
             ));
         }

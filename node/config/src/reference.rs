@@ -18,7 +18,7 @@ const HIDDEN: &str = "***";
 /// The reference as an annotated TOML file: every key with its default, commented out.
 pub fn as_toml() -> String {
     let mut out = String::from(
-        "# Every key with its default. Overrides: CASTOR_SECTION__KEY=value in the environment,\n\
+        "# All settings with their defaults. Overrides: CASTOR_SECTION__KEY=value in the environment,\n\
          # then --set section.key=value.\n",
     );
     for section in sections() {
@@ -85,7 +85,7 @@ pub fn as_markdown() -> String {
     );
     for section in sections() {
         let _ = write!(out, "\n## [{}]\n\n{}\n\n", section.name, section.doc);
-        out.push_str("| key | meaning | default | range | change |\n|---|---|---|---|---|\n");
+        out.push_str("| setting | meaning | default | range | change |\n|---|---|---|---|---|\n");
         for key in &section.keys {
             let default = match &key.default_toml {
                 Some(value) => format!("`{value}`"),

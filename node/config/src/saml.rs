@@ -100,7 +100,7 @@ pub struct AttributeValue {
 
 impl Value for AttributeValue {
     const EXPECTED: &'static str =
-        "a text such as \"NAME=VALUE\" or \"NAME=VALUE if ATTRIBUTE=VALUE\"";
+        "a string such as \"NAME=VALUE\" or \"NAME=VALUE if ATTRIBUTE=VALUE\"";
 
     fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
         let pair = |text: &str| {

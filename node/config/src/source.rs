@@ -151,8 +151,8 @@ impl Sources {
             if known.contains(&file) {
                 // Only a secret can be in a file of its own.
                 problems.push(Problem::new(format!(
-                    "--set {key}: everybody on this machine can see a secret on the command line; write it to a file \
-                     and use --set {file}=PATH"
+                    "--set {key}: a secret on the command line is visible to all users of this \
+                     machine; write it to a file and use --set {file}=PATH"
                 )));
                 continue;
             }
@@ -255,7 +255,8 @@ fn twice(text: &str, line: usize) -> Option<String> {
     let first = 1 + before.rposition(|earlier| !again.is_empty() && name(earlier) == again)?;
     Some(match again.starts_with('[') {
         true => format!(
-            "; line {first} has {again} already: move the keys from here to there, each of them once, and remove this line"
+            "; line {first} has {again} already: move these settings there, without duplicates, \
+             and remove this line"
         ),
         false => format!("; line {first} has {again} already: keep one of them"),
     })
@@ -301,7 +302,7 @@ impl Walk<'_> {
                 self.table(&key, inner);
             } else {
                 self.problems.push(Problem::new(format!(
-                    "{}{key}: this is a section; write [{key}] and its keys below it",
+                    "{}{key}: this is a section; write [{key}] and its settings below it",
                     origin.prefix()
                 )));
             }
@@ -363,9 +364,9 @@ fn both_ways(entries: &BTreeMap<String, Entry>) -> Vec<Problem> {
 pub(super) fn unknown(key: &str, origin: &Origin, known: &[String]) -> Problem {
     let hint = match nearest(key, known) {
         Some(near) => format!("did you mean {near}?"),
-        None => "`castor config reference` lists every key".to_owned(),
+        None => "`castor config reference` lists all settings".to_owned(),
     };
-    Problem::new(format!("{}{key}: unknown key; {hint}", origin.prefix()))
+    Problem::new(format!("{}{key}: unknown setting; {hint}", origin.prefix()))
 }
 
 /// The known key with the smallest edit distance, when that is small enough for a typing mistake.

@@ -45,18 +45,18 @@ fn problems(text: &str) -> Vec<String> {
 fn an_unknown_key_is_refused_with_the_nearest_known_one() {
     assert_eq!(
         problems("[http]\nlisen = \"127.0.0.1:1\"\n"),
-        ["castor.toml:2: http.lisen: unknown key; did you mean http.listen?"]
+        ["castor.toml:2: http.lisen: unknown setting; did you mean http.listen?"]
     );
     assert_eq!(
         problems("[htpt]\n[tickets.tgt]\nmax_live = \"1h\"\n"),
         [
-            "castor.toml:1: htpt: unknown key; did you mean http?",
-            "castor.toml:3: tickets.tgt.max_live: unknown key; did you mean tickets.tgt.max_life?",
+            "castor.toml:1: htpt: unknown setting; did you mean http?",
+            "castor.toml:3: tickets.tgt.max_live: unknown setting; did you mean tickets.tgt.max_life?",
         ]
     );
     assert_eq!(
         problems("[http]\nlisten_address = \"127.0.0.1:1\"\n"),
-        ["castor.toml:2: http.listen_address: unknown key; did you mean http.listen?"]
+        ["castor.toml:2: http.listen_address: unknown setting; did you mean http.listen?"]
     );
 }
 
@@ -73,13 +73,13 @@ fn a_wrong_type_names_file_line_key_and_what_is_expected() {
         problems("[ops]\nallow = [\"10.0.0.0/40\"]\n"),
         [
             "castor.toml:2: ops.allow: expected a list such as [\"10.0.0.0/8\", \"192.0.2.7\"], \
-          found list [\"10.0.0.0/40\"] (\"10.0.0.0/40\" is not an address range such as \
-          \"10.0.0.0/8\": the part after / is 0 to 32)"
+          found list [\"10.0.0.0/40\"] (\"10.0.0.0/40\" is not an IP address range such as \
+          \"10.0.0.0/8\": the prefix length must be 0 to 32)"
         ]
     );
     assert_eq!(
         problems("http = 1\n"),
-        ["castor.toml:1: http: this is a section; write [http] and its keys below it"]
+        ["castor.toml:1: http: this is a section; write [http] and its settings below it"]
     );
 }
 
@@ -189,7 +189,7 @@ fn overrides_are_checked_like_the_file() {
     assert_eq!(
         found,
         [
-            "CASTOR_HTTP__LISTN: http.listn: unknown key; did you mean http.listen?",
+            "CASTOR_HTTP__LISTN: http.listn: unknown setting; did you mean http.listen?",
             "--set log.level: write it as section.key=value",
             "--set http.max_connections: expected a whole number, found \"many\"",
             "CASTOR_LOG__LEVEL: log.level: expected a level (error, warn, info, debug, trace) or \

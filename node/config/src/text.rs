@@ -20,10 +20,10 @@ pub enum NotText {
     #[error("it is UTF-32: save the file as UTF-8")]
     Utf32,
     /// The file begins as UTF-16 but does not continue so.
-    #[error("it begins as UTF-16 and is cut or damaged: save the file as UTF-8")]
+    #[error("it is truncated or damaged UTF-16: save the file as UTF-8")]
     BrokenUtf16,
     /// Zero bytes, which text never has.
-    #[error("it has zero bytes, so it is not a text file")]
+    #[error("it contains NUL bytes, so it is not a text file")]
     Binary,
 }
 
@@ -61,7 +61,7 @@ pub fn look_alike(line: &str) -> &'static str {
     let what = |c: char| match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("; it has a no-break space: type a plain one"),
         '\u{200b}'..='\u{200f}' | '\u{feff}' => {
-            Some("; it has an invisible character: type the line anew")
+            Some("; it has an invisible character: retype the line")
         }
         '\u{2018}'..='\u{201f}' | '\u{ab}' | '\u{bb}' => {
             Some("; it has typographic quotes: type plain ones")

@@ -81,13 +81,13 @@ impl Tickets {
         if self.tgt.idle > self.tgt.max_life {
             reader.note_key(
                 "tickets.tgt.idle",
-                "is longer than tickets.tgt.max_life; make it at most as long",
+                "is longer than tickets.tgt.max_life; reduce it",
             );
         }
         if self.remember_me.idle > self.remember_me.max_life {
             reader.note_key(
                 "tickets.remember_me.idle",
-                "is longer than tickets.remember_me.max_life; make it at most as long",
+                "is longer than tickets.remember_me.max_life; reduce it",
             );
         }
     }

@@ -240,7 +240,7 @@ impl fmt::Display for Cidr {
 }
 
 impl Value for Cidr {
-    const EXPECTED: &'static str = "an address range such as \"10.0.0.0/8\"";
+    const EXPECTED: &'static str = "an IP address range such as \"10.0.0.0/8\"";
 
     fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
         from_string(value, |text| {
@@ -256,7 +256,7 @@ impl Value for Cidr {
             };
             if prefix > longest {
                 return Err(Mismatch::because(format!(
-                    "the part after / is 0 to {longest}"
+                    "the prefix length must be 0 to {longest}"
                 )));
             }
             // An IPv4 address mapped into IPv6 is compared as IPv4.
@@ -565,7 +565,7 @@ impl Value for PublicUrl {
             }
             match scheme {
                 "https" => {}
-                "http" => return Err(Mismatch::because("people reach it over https")),
+                "http" => return Err(Mismatch::because("it must use https")),
                 _ => return Err(Mismatch::default()),
             }
             Ok(Self(text.trim_end_matches('/').to_owned()))

@@ -174,7 +174,7 @@ impl ListItem for String {
 }
 
 impl Value for String {
-    const EXPECTED: &'static str = "a text";
+    const EXPECTED: &'static str = "a string";
 
     fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
         from_string(value, |text| Ok(text.to_owned()))

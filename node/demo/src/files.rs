@@ -13,7 +13,7 @@ use super::app::url;
 use super::directory::Directory;
 use super::factor::FACTOR_USER;
 use super::state::{
-    ADMIN, NodeState, State, USERNAME, make_folder, write_private, write_with_mode,
+    ADMIN, HELP_DESK, NodeState, State, USERNAME, make_folder, write_private, write_with_mode,
 };
 use super::web_ca::Identity;
 use castor_authn::password;
@@ -127,12 +127,13 @@ pub(super) fn users(dir: &Path, state: &State, args: &DemoArgs, rng: &Rng) -> an
     let hash = |password| password::hash(password, password::DEFAULT_COST, rng);
     let (hash, admin_hash) = (hash(&state.password)?, hash(&state.admin_password)?);
     let mut text = format!(
-        "# Written by castor demo at every start; changes are lost. Give others with --users.\n\
+        "# Written by castor demo at every start; changes are lost. Add users with --users.\n\
          [[user]]\nname = \"{USERNAME}\"\npassword = \"{hash}\"\n\
          [user.attributes]\ndisplayName = [\"Casey User\"]\ngivenName = [\"Casey\"]\n\
          sn = [\"User\"]\nmail = [\"casuser@example.org\"]\n\
          eduPersonAffiliation = [\"member\", \"staff\"]\nmemberOf = [\"library\", \"demo\"]\n\
-         [[user]]\nname = \"{ADMIN}\"\npassword = \"{admin_hash}\"\n"
+         [[user]]\nname = \"{ADMIN}\"\npassword = \"{admin_hash}\"\n\
+         [[user]]\nname = \"{HELP_DESK}\"\npassword = \"{admin_hash}\"\n"
     );
     if args.is_local() {
         text.push_str(&format!(
@@ -151,7 +152,9 @@ pub(super) fn users(dir: &Path, state: &State, args: &DemoArgs, rng: &Rng) -> an
             .into_iter()
             .flatten();
         let mut names = names.filter_map(|user| user.get("name")?.as_str());
-        if let Some(name) = names.find(|name| [USERNAME, ADMIN, FACTOR_USER].contains(name)) {
+        if let Some(name) =
+            names.find(|name| [USERNAME, ADMIN, HELP_DESK, FACTOR_USER].contains(name))
+        {
             bail!(
                 "--users {}: leave out {name}, which the demo adds itself",
                 file.display()
@@ -385,11 +388,10 @@ fn base_table(
     ] {
         put(&mut table, key, Value::String(path(&place)));
     }
-    put(
-        &mut table,
-        "console.admins",
-        Value::Array(vec![Value::String(ADMIN.to_owned())]),
-    );
+    for (key, user) in [("console.admins", ADMIN), ("console.help_desk", HELP_DESK)] {
+        let users = vec![Value::String(user.to_owned())];
+        put(&mut table, key, Value::Array(users));
+    }
     // nginx asks another node when one refuses a sign-in, so nobody has to wait for it.
     put(
         &mut table,
@@ -661,7 +663,7 @@ mod tests {
             .iter()
             .map(|u| &u["name"])
             .collect();
-        assert_eq!(names.len(), 4);
+        assert_eq!(names.len(), 5);
         assert!(
             !text.contains(&state.password),
             "the password itself is in the file"

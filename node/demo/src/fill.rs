@@ -25,7 +25,7 @@ const TELL_EVERY: u64 = 25;
 /// # Errors
 /// When the node refuses, with its reason.
 pub(super) async fn run(fetch: &Fetch, nodes: &[NodeFiles], count: u64) -> anyhow::Result<()> {
-    let node = nodes.first().context("no node to fill")?;
+    let node = nodes.first().context("no node to create sessions on")?;
     let target = Target::Socket(node.admin_socket.clone(), "/admin/v1/demo/fill".to_owned());
     tell::note(&format!(
         "Creating {} on {} ...",

@@ -211,7 +211,7 @@ impl DemoFolder {
     async fn start(&self, args: &DemoArgs, parts: &mut Parts) -> anyhow::Result<Started> {
         let fetch =
             Fetch::new(&self.web_ca.certificate)?.with_front(&args.host_name(), args.listen);
-        let castor = std::env::current_exe().context("where is this program?")?;
+        let castor = std::env::current_exe().context("cannot find the castor binary")?;
         tell::starting(&self.dir, &self.nodes);
         if let Some(directory) = &self.directory {
             parts.directory = Some(directory.start().await?);
@@ -232,7 +232,7 @@ impl DemoFolder {
         );
         if let Err(error) = key {
             tell::note(&format!(
-                "Applications with SAML or OpenID Connect cannot sign people in: {error:#}"
+                "Users cannot log in to the SAML and OIDC applications: {error:#}"
             ));
         }
         if args.is_local() {
@@ -299,7 +299,7 @@ impl DemoFolder {
         let learned = app::learn_tags(fetch, front, user, &urls, &service).await;
         learned.unwrap_or_else(|error| {
             tell::note(&format!(
-                "The applications cannot name the nodes: {error:#}"
+                "The applications cannot show node names: {error:#}"
             ));
             BTreeMap::new()
         })
@@ -351,7 +351,7 @@ fn lock(dir: &Path) -> anyhow::Result<File> {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             bail!(
-                "a demo runs in {} already; stop it, or give another --dir",
+                "a demo is already running in {}; stop it, or use another --dir",
                 dir.display()
             )
         }
@@ -365,12 +365,12 @@ async fn end_leftovers(dir: &Path, nodes: &[NodeFiles]) {
     let count = processes::end_leftovers(&configs).await;
     if count > 0 {
         tell::note(&format!(
-            "Ended {} that an earlier run left behind.",
+            "Stopped {} that an earlier run left behind.",
             count_of(count, "node", "nodes")
         ));
     }
     if nginx::end_leftover(dir).await {
-        tell::note("Ended the nginx that an earlier run left behind.");
+        tell::note("Stopped the nginx that an earlier run left behind.");
     }
 }
 
@@ -384,7 +384,7 @@ async fn until_answers(fetch: &Fetch, url: &str) -> anyhow::Result<()> {
             Err(error) => format!("{url}: {error:#}"),
         };
         if clock::timer_now() >= deadline {
-            bail!("a page of Castor is not there: {says}");
+            bail!("a Castor page is not available: {says}");
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -504,7 +504,7 @@ impl Up<'_> {
                 }
                 Change::Ended(index) => {
                     let files = &self.parts.fleet.nodes[index].files;
-                    tell::node_ended(files, "started by somebody else", &self.started.castor);
+                    tell::node_ended(files, "started outside the demo", &self.started.castor);
                 }
             }
         }

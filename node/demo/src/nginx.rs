@@ -163,7 +163,7 @@ impl Nginx {
             Ok(status) => status.to_string(),
             Err(error) => error.to_string(),
         };
-        format!("nginx ended ({status}): see {}", self.error_log.display())
+        format!("nginx exited ({status}): see {}", self.error_log.display())
     }
 
     /// Lets nginx finish what is under way, and ends it when that takes too long.

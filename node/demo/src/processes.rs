@@ -112,7 +112,10 @@ impl Fleet {
             let name = node.files.state.name.clone();
             while !node.is_ready_itself(fetch).await {
                 if !node.is_running() {
-                    bail!("{name} ended at its start:\n{}", log_end(&node.files.log));
+                    bail!(
+                        "{name} exited during startup:\n{}",
+                        log_end(&node.files.log)
+                    );
                 }
                 if clock::timer_now() >= deadline {
                     let log = log_end(&node.files.log);

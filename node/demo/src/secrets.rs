@@ -36,7 +36,7 @@ pub(super) fn make(
     };
     for node in nodes {
         let name = NodeName::parse(&node.state.name)
-            .with_context(|| format!("{} cannot name a node", node.state.name))?;
+            .with_context(|| format!("{} is not a valid node name", node.state.name))?;
         secrets::node(&authority, &Identity::at(&node.folder, "node"), &name, term)?;
     }
     secrets::keyring(&folder.join("keyring"), now_ms, rng)?;

@@ -23,6 +23,8 @@ pub(super) const MARKER: &str = "demo.json";
 pub(super) const USERNAME: &str = "casuser";
 /// The user of every demo who may change everything in the console.
 pub(super) const ADMIN: &str = "casadmin";
+/// The user of every demo who has the help desk role in the console, and the password of [`ADMIN`].
+pub(super) const HELP_DESK: &str = "cashelp";
 /// The password of a demo on loopback.
 pub(super) const LOCAL_PASSWORD: &str = "Mellon";
 const VERSION: u32 = 1;
@@ -103,8 +105,9 @@ impl State {
     ) -> anyhow::Result<Self> {
         let mut ports = Ports::default();
         let mut state = match std::fs::read_to_string(dir.join(MARKER)) {
-            Ok(text) => Self::parse(&text)
-                .with_context(|| format!("{} is no demo's", dir.join(MARKER).display()))?,
+            Ok(text) => Self::parse(&text).with_context(|| {
+                format!("{} does not belong to a demo", dir.join(MARKER).display())
+            })?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 refuse_strange_folder(dir)?;
                 Self {
@@ -211,7 +214,7 @@ impl State {
         let apps = [first, second, self.saml_app_port, self.oidc_app_port];
         let mut tcp: Vec<(u16, &str)> = apps.map(|port| (port, "an application")).into();
         if nginx {
-            tcp.push((self.front_port, "the front door"));
+            tcp.push((self.front_port, "the login page"));
         }
         let nodes = self.nodes.iter().take(nodes);
         tcp.extend(
@@ -222,8 +225,8 @@ impl State {
         for (port, whose) in tcp {
             if let Err(error) = bind_tcp(port) {
                 bail!(
-                    "port {port}, kept for {whose}, cannot be had: {error}; stop what listens \
-                     there, or give another --dir"
+                    "port {port}, used for {whose}, is not available: {error}; stop the process \
+                     that listens on it, or use another --dir"
                 );
             }
         }
@@ -233,7 +236,7 @@ impl State {
     fn parse(text: &str) -> anyhow::Result<Self> {
         let state: Self = serde_json::from_str(text)?;
         if state.version != VERSION {
-            bail!("made by another version of the demo; remove the folder to start afresh");
+            bail!("created by another version of the demo; remove the folder to start over");
         }
         Ok(state)
     }
@@ -298,7 +301,7 @@ fn refuse_strange_folder(dir: &Path) -> anyhow::Result<()> {
     match strange {
         None => Ok(()),
         Some(entry) => bail!(
-            "{} holds {} and was not made by the demo; give an empty folder with --dir",
+            "{} contains {} and was not created by the demo; specify an empty folder with --dir",
             dir.display(),
             entry.file_name().to_string_lossy()
         ),

@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use super::files::NodeFiles;
-use super::state::{ADMIN, USERNAME};
+use super::state::{ADMIN, HELP_DESK, USERNAME};
 use super::{Up, app};
 use castor_commands::demo::DemoArgs;
 use castor_config::words::count_of;
@@ -36,16 +36,17 @@ pub(super) fn starting(dir: &Path, nodes: &[NodeFiles]) {
 pub(super) fn up(up: &Up<'_>, args: &DemoArgs) {
     let place = &up.place;
     let mut text = format!(
-        "\n  Sign in        {}/login\n                 as {USERNAME} with the password {}\n",
+        "\n  Log in         {}/login\n                 as {USERNAME} with the password {}\n",
         up.started.front, place.state.password
     );
     text.push_str(&format!(
-        "  Console        {}/console\n                 as {ADMIN} with the password {}\n",
+        "  Console        {}/console\n                 as {ADMIN} with the password {}\n                 \
+         or as {HELP_DESK} (help desk role) with the same password\n",
         up.started.front, place.state.admin_password
     ));
     if let Some(directory) = &place.directory {
         text.push_str(&format!(
-            "  Directory      has {}, who signs in with the password {}\n",
+            "  Directory      has {}, who logs in with the password {}\n",
             directory.person(),
             place.state.password
         ));
@@ -53,14 +54,14 @@ pub(super) fn up(up: &Up<'_>, args: &DemoArgs) {
     if !up.parts.apps.is_empty() {
         let [first, second] = place.state.app_ports.map(app::url);
         text.push_str(&format!(
-            "  Applications   {first}\n                 {second} (needs no second sign-in)\n                 \
+            "  Applications   {first}\n                 {second} (SSO: no second login)\n                 \
              {} (the same with SAML)\n                 {} (the same with OpenID Connect)\n",
             app::url(place.state.saml_app_port),
             app::url(place.state.oidc_app_port)
         ));
     }
     text.push_str(&format!(
-        "  Authority      {}\n                 the browser warns until it trusts this file\n\n",
+        "  CA             {}\n                 the browser warns until it trusts this file\n\n",
         place.ca_file().display()
     ));
     for node in &up.parts.fleet.nodes {
@@ -85,17 +86,15 @@ pub(super) fn up(up: &Up<'_>, args: &DemoArgs) {
             place.dir.display()
         ));
     } else {
-        text.push_str("\n\n  Without nginx the front door is the first node: when it is down, so is the door.");
+        text.push_str("\n\n  No failover without nginx: users connect to the first node only.");
     }
     if !args.is_local() {
         text.push_str(
-            "\n\n  WARNING        This demo can be reached from other machines. It is made to try\n                 \
-             things with, not to protect anything: use docs/operating for real service.",
+            "\n\n  WARNING        This demo can be reached from other machines. It is meant for\n                 \
+             testing only. For production, see docs/operating.",
         );
         if args.services.is_none() {
-            text.push_str(
-                "\n                 No application may ask for tickets: give definitions with --services.",
-            );
+            text.push_str("\n                 No service is registered: add some with --services.");
         }
     }
     text.push_str("\n\nCtrl-C drains and stops everything; a second one stops at once.");
@@ -105,7 +104,7 @@ pub(super) fn up(up: &Up<'_>, args: &DemoArgs) {
 /// A node has ended.
 pub(super) fn node_ended(files: &NodeFiles, how: &str, castor: &Path) {
     say(&format!(
-        "{} ended ({how}). The others go on without it. Start it again with\n  {} serve --config {}",
+        "{} exited ({how}). The other nodes keep running. Restart it with\n  {} serve --config {}",
         files.state.name,
         castor.display(),
         files.config.display()

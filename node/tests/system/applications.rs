@@ -58,7 +58,7 @@ fn one_sign_in_opens_all_applications_and_one_sign_out_ends_all() {
         shows(&browser, "casuser@example.org");
         if last == 2 {
             browser.click("a[href=refresh]");
-            shows(&browser, "Tokens renewed");
+            shows(&browser, "Tokens refreshed");
         }
         browser.click("a[href=signout]");
         shows(&browser, "You are signed out");

@@ -21,7 +21,7 @@ pub(super) fn password_file(name: &str) -> String {
 
 /// What to do about a value that only Apereo CAS can decrypt.
 pub(super) const ENCRYPTED: &str =
-    "is encrypted for Apereo CAS: write the plain value in its place, and import the file again";
+    "is encrypted for Apereo CAS: replace it with the plain value, and import the file again";
 
 /// The same for a value of a directory or database, whose password has a file of its own.
 pub(super) fn encrypted(field: &str, password_file: &str) -> Part {
@@ -56,8 +56,8 @@ const ADDRESSES: [&str; 4] = [
 /// Keys without which a directory would be another one.
 const NEEDED: [&str; 5] = ["name", "urls", "start_tls", "base", "filter"];
 
-const CLEAR: &str = "start_tls = true, because passwords would travel in clear: check that the server has it, or name an \
-    address with ldaps://";
+const CLEAR: &str = "start_tls = true, so that passwords are not sent unencrypted: check that the server supports \
+     StartTLS, or use an ldaps:// URL";
 
 /// Fields for which Castor needs no key.
 const OWN_WAY: [&str; 23] = [
@@ -129,7 +129,7 @@ pub(super) fn part(field: &str, value: &str, password_file: &str) -> Part {
         {
             text("name", value)
         }
-        "type" => Part::Anyway("the other properties say how people are found"),
+        "type" => Part::Anyway("the other properties determine how users are looked up"),
         "ldapurl" | "ldapurls" => list("urls", value),
         "basedn" if value.contains('|') => {
             let bases = value
@@ -163,12 +163,12 @@ pub(super) fn part(field: &str, value: &str, password_file: &str) -> Part {
             Part::Anyway("the host name is always verified")
         }
         _ if OWN_WAY.contains(&field) => {
-            Part::Anyway("Castor has its own limits and order for directories")
+            Part::Anyway("Castor uses its own limits and order for LDAP directories")
         }
         _ if field.starts_with("passwordpolicy.") || field.starts_with("validator.") => {
-            Part::Anyway("Castor recognises the states of accounts by itself")
+            Part::Anyway("Castor detects account states automatically")
         }
-        _ => Part::Yours("has no counterpart: see docs/operating/directory.md".to_owned()),
+        _ => Part::Yours("has no equivalent: see docs/operating/directory.md".to_owned()),
     }
 }
 
@@ -257,8 +257,9 @@ impl Found {
         self.set_default("user_name", *first);
         if typed.len() > 1 {
             let why = format!(
-                "user_name = {first:?}: Apereo CAS gives applications the name that was typed ({}), and Castor one name for each \
-                 person. Set the attribute by which your applications know people",
+                "user_name = {first:?}: Apereo CAS sends services the user name as typed ({}), \
+                 but Castor sends one fixed name per user. Set the attribute by which your \
+                 services identify users",
                 typed.join(" or ")
             );
             self.check("filter", &why, outcomes);
@@ -336,7 +337,7 @@ impl Found {
                 Some(why) => {
                     let lines = self.lines.iter().filter(|(of, _)| *of == key);
                     let lines: Vec<usize> = lines.map(|(_, line)| *line).collect();
-                    refuse(outcomes, &lines, &format!("left out: {why}"));
+                    refuse(outcomes, &lines, &format!("skipped: {why}"));
                 }
             }
         }
@@ -405,7 +406,7 @@ pub(super) fn found(
             }
             Ok(value) if value.is_empty() => Part::Anyway("not set"),
             Ok(_) if field == "dnformat" && searches(all, placeholders, number) => {
-                Part::Anyway("Apereo CAS does not use it, because it searches for people (type)")
+                Part::Anyway("Apereo CAS ignores it, because this type searches for users")
             }
             Ok(value) => part(field, value.trim(), &password_file(&name_of(number))),
             Err(why) => Part::Yours(why),
@@ -429,7 +430,7 @@ pub(super) fn found(
             Ok(()) => whole.push(Value::Table(directory.table)),
             Err(why) => {
                 let says = format!(
-                    "in castor.toml as a comment, because this directory lacks something: {why}"
+                    "commented out in castor.toml, because this directory is incomplete: {why}"
                 );
                 refuse(outcomes, &directory.all_lines(), &says);
                 lacking.push(format!("{why}\n[[{KEY}]]\n{}", directory.table));

@@ -23,8 +23,8 @@ const RULES: Rules = &[
         &["duoapplicationkey"],
         Rule::Only(
             &[],
-            "marks the old frame, which Duo has ended. Castor uses the Universal Prompt: check in Duo's Admin Panel that \
-             this application has it",
+            "belongs to the iframe prompt, which Duo has retired. Castor uses the Universal \
+             Prompt: check in Duo's Admin Panel that it is enabled for this application",
         ),
     ),
     (
@@ -33,19 +33,19 @@ const RULES: Rules = &[
     ),
     (
         &["accountstatusenabled"],
-        Rule::Anyway("Duo's own prompt decides about the account"),
+        Rule::Anyway("Duo's prompt checks the account status"),
     ),
     (
         &["collectduoattributes"],
-        Rule::Dropped("applications get no attributes from Duo"),
+        Rule::Dropped("services receive no attributes from Duo"),
     ),
     (
         &["sessionstoragetype"],
-        Rule::Anyway("people can return from Duo to any node"),
+        Rule::Anyway("users can return from Duo to any node"),
     ),
     (
         &["name", "order", "rank"],
-        Rule::Anyway("there is one Duo, and Castor has its own order of factors"),
+        Rule::Anyway("Castor supports one Duo provider, and uses its own order of factors"),
     ),
     (
         &["trusteddeviceenabled"],
@@ -54,7 +54,7 @@ const RULES: Rules = &[
     (
         &["registration"],
         Rule::Dropped(
-            "Castor sends nobody to a page for enrolment: let people enrol in Duo's prompt",
+            "Castor does not redirect to an enrollment page: let users enroll in Duo's prompt",
         ),
     ),
     (&["bypass."], Rule::Dropped(super::sign_in::BYPASS)),
@@ -62,7 +62,7 @@ const RULES: Rules = &[
         &["passwordlessauthenticationenabled"],
         Rule::Only(
             OFF,
-            "Duo is a second factor only: people need a password, or another provider",
+            "Duo is only a second factor: users need a password or an external IdP",
         ),
     ),
 ];
@@ -94,18 +94,18 @@ pub(super) fn found(
             first.lacks.extend(accepted(&text).err());
         }
         if !first.lacks.is_empty() {
-            let why = format!("Duo is not taken over: {}", first.lacks.join("; "));
+            let why = format!("Duo is not imported: {}", first.lacks.join("; "));
             first.withdraw(&why);
             first.refuse("duosecretkey", why);
             keys.clear();
         }
         first.apply(RULES);
-        let why = "has no counterpart: see docs/operating/factors.md#duo";
+        let why = "has no equivalent: see docs/operating/factors.md#duo";
         first.report((missing.clone(), why), outcomes);
     }
     for other in groups {
-        let why = "only one Duo can be set up, and the import takes the first: write mfa-duo into the definitions that name \
-                   this one";
+        let why = "only one Duo provider is supported, and the first is imported: use mfa-duo in the \
+             service definitions that name this one";
         other.report((missing.clone(), why), outcomes);
     }
     if keys.is_empty() {
@@ -142,8 +142,8 @@ fn read(group: &mut Group) -> Keys {
         let value = Value::from(match field {
             "duoapihost" => lower.trim_start_matches("https://").trim_end_matches('/'),
             "id" if !lower.contains("duo") => {
-                let why =
-                    "an id of Duo must contain `duo`: write mfa-duo into the definitions instead";
+                let why = "a Duo provider id must contain `duo`: use mfa-duo in the service definitions \
+                     instead";
                 group.refuse(field, why);
                 continue;
             }
@@ -153,7 +153,8 @@ fn read(group: &mut Group) -> Keys {
         });
         group.map(field, key, key, &value);
         if (field, lower.as_str()) == ("failuremode", "phantom") {
-            let why = "failure_mode = \"open\": while Duo is down people get in, but applications are not told that Duo was used";
+            let why = "failure_mode = \"open\": while Duo is down, users log in without it, and Castor \
+                 does not report MFA to services";
             group.say(field, Verdict::ToCheck(vec![(key, value.clone())]), why);
         }
         keys.push((key, value));
@@ -172,8 +173,9 @@ fn demanded_without_duo(all: &[Property], outcomes: &mut [Outcome]) {
             && let Verdict::Mapped(keys) = &row.verdict
         {
             row.verdict = Verdict::ToCheck(keys.clone());
-            row.note
-                .push_str(": set up [factors.duo], or everybody needs an app or a security key");
+            row.note.push_str(
+                ": set up [factors.duo], or every user needs a TOTP app or a security key",
+            );
         }
     }
 }

@@ -151,12 +151,12 @@ pub(super) fn import_beside(all: Vec<Property>, has_accounts: bool) -> Result<Im
             line: earlier.property.line,
             name: earlier.property.name,
             verdict: Verdict::Overridden,
-            note: format!("line {} sets it again and wins", earlier.by),
+            note: format!("line {} overrides it", earlier.by),
         }));
     import.outcomes.sort_by_key(|outcome| outcome.line);
     match accepted(&import.toml("")) {
         Ok(()) => Ok(import),
-        Err(says) => Err(anyhow::anyhow!("the result is not accepted: {says}").into()),
+        Err(says) => Err(anyhow::anyhow!("the resulting setting is invalid: {says}").into()),
     }
 }
 
@@ -179,7 +179,7 @@ fn judge(
         Some(What::Dropped(why)) => refused(false, (*why).to_owned()),
         Some(What::AnywayIf(fine, why)) => match value {
             Ok(value) if fine.contains(&value.as_str()) => (Verdict::Anyway, (*why).to_owned()),
-            Ok(_) | Err(_) => refused(true, format!("this value has no counterpart: {why}")),
+            Ok(_) | Err(_) => refused(true, format!("this value has no equivalent: {why}")),
         },
         Some(What::Map(map, security)) => {
             match value
@@ -223,7 +223,7 @@ fn taken(new: Keys, keys: &BTreeMap<&'static str, (Value, String)>) -> Mapped {
         if let Some((other, from)) = keys.get(key)
             && other != value
         {
-            return Err(format!("{from} has another value and wins"));
+            return Err(format!("{from} overrides it with another value"));
         }
     }
     let mut together: Vec<(&'static str, &Value)> =
@@ -414,7 +414,10 @@ impl Import {
             text.extend(new.map(|one| as_comment(one)));
         }
         accepted(&text).map_err(|says| {
-            format!("the settings do not fit into it ({says}); write them to another file with --out, and copy them by hand")
+            format!(
+                "the settings cannot be merged into it ({says}); write them to another file with \
+                 --out, and copy them by hand"
+            )
         })?;
         Ok((text, kept))
     }
@@ -428,7 +431,7 @@ impl Import {
         if let Some((url, from)) = self.keys.get("http.public_url") {
             let address = placeholders.resolve(&name.value).unwrap_or_default();
             if !url.as_str().is_some_and(|url| url.starts_with(&address)) {
-                let why = format!("{from} has another address and wins");
+                let why = format!("{from} overrides it with another URL");
                 self.tell(name.line, (Verdict::NotSupported { security: false }, why));
             }
             return;
@@ -494,7 +497,7 @@ impl Import {
             && let Some(row) = self.outcomes.iter_mut().find(|row| row.line == line)
         {
             row.note = format!(
-                "{}; {seconds} s there, and 1m is the shortest here",
+                "{}; Apereo CAS has {seconds} s, but Castor's minimum is 1m",
                 row.note
             );
         }
@@ -515,7 +518,8 @@ impl Import {
     /// Reports where the file allows more wrong passwords than Castor's defaults.
     fn weaker_throttle(&mut self) {
         let defaults = format!(
-            "weaker than Castor's default, {THROTTLE_FAILURES} failures in {}; leave the key out to have that",
+            "weaker than Castor's default, {THROTTLE_FAILURES} failures in {}; remove the setting \
+             to use the default",
             values::period(THROTTLE_WINDOW_MS)
         );
         for outcome in &mut self.outcomes {

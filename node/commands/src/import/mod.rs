@@ -66,7 +66,7 @@ pub(super) fn run(args: &ImportArgs) -> Done {
     if !import.is_of_cas() {
         let shown = args.file.display();
         return Err(anyhow::anyhow!(
-            "{shown} has no property of Apereo CAS: is it the right file?"
+            "{shown} contains no Apereo CAS properties: is it the right file?"
         )
         .into());
     }
@@ -106,7 +106,7 @@ fn add_to(path: &Path, import: &judge::Import) -> Done {
     let own = read(path)?;
     let (text, kept) = import
         .added_to(&own)
-        .map_err(|says| anyhow::anyhow!("{shown} stays as it is: {says}"))?;
+        .map_err(|says| anyhow::anyhow!("{shown} was not changed: {says}"))?;
     // The text from before the first import stays when a second one has nothing to add.
     if text != own {
         let mut before = path.as_os_str().to_owned();
@@ -125,9 +125,10 @@ fn found(path: &Path) -> Result<Vec<Property>, Failure> {
     let (shown, text) = (path.display(), read(path)?);
     let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
     match properties::looks(&text) {
-        Looks::Nothing => {
-            Err(anyhow::anyhow!("{shown} has no property: a line is NAME=VALUE").into())
-        }
+        Looks::Nothing => Err(anyhow::anyhow!(
+            "{shown} contains no properties: expected lines of the form NAME=VALUE"
+        )
+        .into()),
         Looks::Properties if extension != "yml" && extension != "yaml" => {
             Ok(properties::parse(&text))
         }

@@ -245,11 +245,11 @@ impl<'a> Placeholders<'a> {
         let mut rest = value;
         while let Some((before, after)) = rest.split_once("${") {
             let (Some(depth), Some(less)) = (depth.checked_sub(1), left.checked_sub(1)) else {
-                return Err("its placeholders do not end".to_owned());
+                return Err("its placeholders are circular or nested too deeply".to_owned());
             };
             *left = less;
             out.push_str(before);
-            let end = closing(after).ok_or("a placeholder has no end")?;
+            let end = closing(after).ok_or("a placeholder is not closed")?;
             let inner = after.get(..end).unwrap_or_default();
             rest = after.get(end + 1..).unwrap_or_default();
             let (name, default) = match inner.split_once(':') {

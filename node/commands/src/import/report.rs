@@ -94,8 +94,8 @@ fn shown(text: &str, chars: usize) -> String {
 }
 
 fn counted(decisions: usize) -> String {
-    let count = count_of(decisions, "decision is", "decisions are");
-    format!("{count} yours")
+    let count = count_of(decisions, "item needs", "items need");
+    format!("{count} your attention")
 }
 
 /// How many decisions there are, in the words of the table; `None` if there is none.

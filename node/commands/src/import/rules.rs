@@ -46,40 +46,41 @@ const RULES: &[(&str, What)] = &[
     ("server.port", What::Map(values::port, false)),
     (
         "cas.host.name",
-        What::Dropped("set node.name; it is the name of the host unless it is set"),
+        What::Dropped("set node.name; the default is the host name"),
     ),
     (
         "server.ssl.*",
         What::Missing(
-            "set http.tls.certificate and http.tls.key; key stores become PEM files with `openssl pkcs12`",
+            "set http.tls.certificate and http.tls.key; convert keystores to PEM with `openssl \
+             pkcs12`",
         ),
     ),
     (
         "server.ssl.enabled",
         What::AnywayIf(
             &["false"],
-            "plain text is for loopback and Unix sockets only",
+            "plain HTTP is allowed only on loopback and Unix sockets",
         ),
     ),
     (
         "server.forward-headers-strategy",
-        What::Missing("set http.trusted_proxies to the balancer's addresses"),
+        What::Missing("set http.trusted_proxies to the reverse proxy's addresses"),
     ),
     (
         "server.use-forward-headers",
-        What::Missing("set http.trusted_proxies to the balancer's addresses"),
+        What::Missing("set http.trusted_proxies to the reverse proxy's addresses"),
     ),
     (
         "server.tomcat.*",
-        What::Dropped("there is no Tomcat; [http] limits connections, bodies and times"),
+        What::Dropped("there is no Tomcat; see [http] for limits and timeouts"),
     ),
     (
         "cas.server.tomcat.*",
-        What::Dropped("there is no Tomcat; [http] limits connections, bodies and times"),
+        What::Dropped("there is no Tomcat; see [http] for limits and timeouts"),
     ),
     (
         "server.tomcat.remoteip.*",
-        What::Missing("set http.trusted_proxies to the balancer's addresses"),
+        What::Missing("set http.trusted_proxies to the reverse proxy's addresses"),
     ),
     (
         "server.*",
@@ -112,11 +113,11 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.ticket.tgt.remember-me.supported-user-agents",
-        What::AnywayIf(&["", ".*"], "people can stay signed in with every browser"),
+        What::AnywayIf(&["", ".*"], "remember-me works with every browser"),
     ),
     (
         "cas.ticket.tgt.remember-me.supported-ip-addresses",
-        What::AnywayIf(&["", ".*"], "people can stay signed in from every address"),
+        What::AnywayIf(&["", ".*"], "remember-me works from every IP address"),
     ),
     (
         "cas.tgc.remember-me-max-age",
@@ -138,23 +139,23 @@ const RULES: &[(&str, What)] = &[
         "cas.ticket.tgt.core.only-track-most-recent-session",
         What::AnywayIf(
             &["true"],
-            "an application is told of its newest ticket in the session",
+            "SLO uses only a service's most recent ticket in the session",
         ),
     ),
     (
         "cas.ticket.tgt.only-track-most-recent-session",
         What::AnywayIf(
             &["true"],
-            "an application is told of its newest ticket in the session",
+            "SLO uses only a service's most recent ticket in the session",
         ),
     ),
     (
         "cas.ticket.tgt.core.max-length",
-        What::Anyway("ids have the length that clients accept"),
+        What::Anyway("ticket ids have a length that clients accept"),
     ),
     (
         "cas.ticket.tgt.max-length",
-        What::Anyway("ids have the length that clients accept"),
+        What::Anyway("ticket ids have a length that clients accept"),
     ),
     (
         "cas.ticket.st.time-to-kill-in-seconds",
@@ -162,11 +163,11 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.ticket.st.number-of-uses",
-        What::AnywayIf(&["1"], "a service ticket is good once, always"),
+        What::AnywayIf(&["1"], "a service ticket is always single-use"),
     ),
     (
         "cas.ticket.st.max-length",
-        What::Anyway("ids have the length that clients accept"),
+        What::Anyway("ticket ids have a length that clients accept"),
     ),
     (
         "cas.ticket.pt.time-to-kill-in-seconds",
@@ -174,11 +175,11 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.ticket.pt.number-of-uses",
-        What::AnywayIf(&["1"], "a proxy ticket is good once, always"),
+        What::AnywayIf(&["1"], "a proxy ticket is always single-use"),
     ),
     (
         "cas.ticket.pgt.max-length",
-        What::Anyway("ids have the length that clients accept"),
+        What::Anyway("ticket ids have a length that clients accept"),
     ),
     (
         "cas.ticket.tst.*",
@@ -186,13 +187,11 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.ticket.crypto.*",
-        What::Anyway(
-            "the cluster's key ring replaces these keys: what nodes exchange is always sealed",
-        ),
+        What::Anyway("the cluster's key ring replaces these keys: replication is always encrypted"),
     ),
     (
         "cas.ticket.registry.*",
-        What::Anyway("every node keeps all tickets itself"),
+        What::Anyway("Castor has a built-in, replicated ticket registry"),
     ),
     (
         "cas.ticket.registry.hazelcast.cluster.network.members",
@@ -209,12 +208,13 @@ const RULES: &[(&str, What)] = &[
     // Cookies and state in the browser.
     (
         "cas.tgc.crypto.*",
-        What::Anyway("the cluster's key ring replaces these keys: cookies are always sealed"),
+        What::Anyway("the cluster's key ring replaces these keys: cookies are always encrypted"),
     ),
     (
         "cas.webflow.crypto.*",
         What::Anyway(
-            "the cluster's key ring replaces these keys: the state of the login form is always sealed",
+            "the cluster's key ring replaces these keys: the state of the login form is always \
+             encrypted",
         ),
     ),
     ("cas.webflow.*", What::Dropped("there is one login flow")),
@@ -228,7 +228,7 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.tgc.domain",
-        What::AnywayIf(&[""], "the cookie goes to this host alone"),
+        What::AnywayIf(&[""], "the cookie is host-only"),
     ),
     (
         "cas.tgc.secure",
@@ -240,7 +240,7 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.tgc.max-age",
-        What::Anyway("the cookie ends with the browser, or with a remembered session"),
+        What::Anyway("the cookie lasts until the browser closes or remember-me ends"),
     ),
     (
         "cas.tgc.same-site-policy",
@@ -253,7 +253,7 @@ const RULES: &[(&str, What)] = &[
     (
         "cas.tgc.allowed-ip-addresses-pattern",
         What::Dropped(
-            "a cookie that is bound to an address (web.cookie.pin_to_address) is bound to its own alone",
+            "a pinned cookie (web.cookie.pin_to_address) works only from its original IP address",
         ),
     ),
     (
@@ -281,36 +281,36 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.warning-cookie.domain",
-        What::AnywayIf(&[""], "the cookie goes to this host alone"),
+        What::AnywayIf(&[""], "the cookie is host-only"),
     ),
     // Single sign-on.
     (
         "cas.sso.sso-enabled",
-        What::AnywayIf(&["true"], "the definitions say which ones take part"),
+        What::AnywayIf(&["true"], "SSO is configured in each service definition"),
     ),
     (
         "cas.sso.renew-authn-enabled",
-        What::AnywayIf(&["true"], "renew is always obeyed"),
+        What::AnywayIf(&["true"], "renew is always honored"),
     ),
     (
         "cas.sso.create-sso-cookie-on-renew-authn",
-        What::AnywayIf(&["true"], "every sign-in begins a session"),
+        What::AnywayIf(&["true"], "every login creates an SSO session"),
     ),
     (
         "cas.sso.proxy-authn-enabled",
-        What::AnywayIf(&["true"], "the definitions say which ones may proxy"),
+        What::AnywayIf(&["true"], "each service definition sets its proxy policy"),
     ),
     (
         "cas.sso.allow-missing-service-parameter",
-        What::AnywayIf(&["true"], "people may sign in without an application"),
+        What::AnywayIf(&["true"], "users may log in without a service"),
     ),
     (
         "cas.sso.services.allow-missing-service-parameter",
-        What::AnywayIf(&["true"], "people may sign in without an application"),
+        What::AnywayIf(&["true"], "users may log in without a service"),
     ),
     (
         "cas.sso.*",
-        What::Missing("single sign-on is configured in the definitions"),
+        What::Missing("SSO is configured in each service definition"),
     ),
     // Signing out.
     (
@@ -345,7 +345,7 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.service-registry.json.*",
-        What::Anyway("changed files are taken at once"),
+        What::Anyway("changed files are reloaded automatically"),
     ),
     (
         "cas.service-registry.core.init-from-json",
@@ -357,11 +357,11 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.service-registry.schedule.*",
-        What::Anyway("changed files are taken at once"),
+        What::Anyway("changed files are reloaded automatically"),
     ),
     (
         "cas.service-registry.watcher-enabled",
-        What::Anyway("changed files are taken at once"),
+        What::Anyway("changed files are reloaded automatically"),
     ),
     (
         "cas.service-registry.cache.*",
@@ -379,7 +379,7 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.saml-core.*",
-        What::Dropped("the other parts of /samlValidate answers cannot be changed"),
+        What::Dropped("the other parts of /samlValidate responses cannot be changed"),
     ),
     // Calls to applications.
     (
@@ -394,7 +394,7 @@ const RULES: &[(&str, What)] = &[
         "cas.http-client.host-name-verifier",
         What::AnywayIf(
             &["default", "DEFAULT", ""],
-            "names in certificates are always verified",
+            "host names in certificates are always verified",
         ),
     ),
     (
@@ -419,12 +419,12 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.http-client.*",
-        What::Missing("calls to applications are configured in [outbound]"),
+        What::Missing("requests to services are configured in [outbound]"),
     ),
     // Operators.
     (
         "cas.audit.slf4j.*",
-        What::Anyway("one JSON object per line; audit.output says where to"),
+        What::Anyway("one JSON object per line, written to audit.output"),
     ),
     (
         "cas.audit.engine.enabled",
@@ -440,7 +440,7 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.monitor.endpoints.*",
-        What::Anyway("operators' endpoints are on ops.listen, loopback only unless it is changed"),
+        What::Anyway("monitoring endpoints are on ops.listen, by default on loopback"),
     ),
     (
         "cas.monitor.*",
@@ -449,16 +449,17 @@ const RULES: &[(&str, What)] = &[
     (
         "cas.monitor.endpoints.required-ip-addresses",
         What::Dropped(
-            "these addresses do not reach operators' endpoints yet: set ops.allow to them, and ops.listen",
+            "these IP addresses cannot reach the monitoring endpoints yet: add them to ops.allow, \
+             and set ops.listen",
         ),
     ),
     (
         "management.server.*",
-        What::Dropped("the address of operators' endpoints is ops.listen"),
+        What::Dropped("monitoring endpoints are on ops.listen"),
     ),
     (
         "management.*",
-        What::Anyway("operators' endpoints are on ops.listen, loopback only unless it is changed"),
+        What::Anyway("monitoring endpoints are on ops.listen, by default on loopback"),
     ),
     (
         "spring.security.user.*",
@@ -475,16 +476,17 @@ const RULES: &[(&str, What)] = &[
     (
         "spring.config.activate.*",
         What::Missing(
-            "what stands beside it applies to that profile only: remove what is not for this server, and import again",
+            "the properties next to it apply only to that profile: remove those that are not for \
+             this server, and import again",
         ),
     ),
     (
         "spring.profiles.*",
-        What::Missing("files of profiles are not read here: import each of them"),
+        What::Missing("profile files are not read: import each of them"),
     ),
     (
         "spring.cloud.*",
-        What::Missing("properties from elsewhere are not read: import them as a file"),
+        What::Missing("external property sources are not read: import them as a file"),
     ),
     (
         "spring.mail.*",
@@ -494,7 +496,7 @@ const RULES: &[(&str, What)] = &[
     ("logging.*", What::Dropped("see log.level and log.format")),
     (
         "cas.standalone.configuration-security.*",
-        What::Missing("values are not encrypted; secrets can be in files of their own"),
+        What::Missing("encrypted values are not supported; put secrets in separate files"),
     ),
     ("cas.standalone.*", What::Anyway("one file, castor.toml")),
     ("cas.config.*", What::Anyway("one file, castor.toml")),
@@ -507,12 +509,13 @@ const RULES: &[(&str, What)] = &[
         "cas.view.cas2.v3-forward-compatible",
         What::AnywayIf(
             &["true"],
-            "/serviceValidate returns attributes: if an application must not have them, let its definition release none",
+            "/serviceValidate returns attributes: if a service must not receive them, release \
+             none in its definition",
         ),
     ),
     (
         "cas.acceptable-usage-policy.*",
-        What::Missing("people are not asked to accept anything; web.notice shows them a text"),
+        What::Missing("there is no acceptable usage policy; web.notice can show a notice"),
     ),
     (
         "cas.consent.*",
@@ -522,25 +525,26 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.google-recaptcha.*",
-        What::Missing("there is no captcha; authn.throttle slows down those who guess"),
+        What::Missing("there is no CAPTCHA; authn.throttle limits password guessing"),
     ),
     (
         "cas.account-registration.*",
-        What::Missing("people cannot register themselves"),
+        What::Missing("there is no self-registration"),
     ),
     (
         "cas.interrupt.*",
-        What::Missing("Castor has no such step between sign-in and application"),
+        What::Missing("Castor has no interrupt notifications"),
     ),
     (
         "cas.view.default-redirect-url",
         What::Dropped(
-            "after a sign-in without an application people see the page \"You are signed in\"; there is no redirect",
+            "after a login without a service, Castor shows a confirmation page and does not \
+             redirect",
         ),
     ),
     (
         "cas.view.authorized-services-on-successful-login",
-        What::Dropped("the page after a sign-in without an application lists none"),
+        What::Dropped("the page after a login without a service lists no services"),
     ),
     (
         "cas.view.cas1.attribute-renderer-type",
@@ -552,7 +556,7 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.locale.*",
-        What::Dropped("the language of pages is not configured"),
+        What::Dropped("there is no setting for the language of pages"),
     ),
     (
         "cas.message-bundle.*",

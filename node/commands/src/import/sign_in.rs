@@ -6,27 +6,30 @@ use super::rules::What;
 use super::values::{self, Mapped, text};
 use castor_services::factors::Factor;
 
-const PEOPLE: &str =
-    "say whose second factor is demanded: factors.demanded_of, such as memberOf=staff";
+const PEOPLE: &str = "set factors.demanded_of to the users who need MFA, such as memberOf=staff";
 const FACTORS: &str =
-    "before people sign in, take over their apps and security keys with `castor factors import`";
-const SAML_KEYS: &str = "before applications see Castor, take over key and entity id with `castor saml import` and their folder";
+    "before users log in, import their TOTP secrets and security keys with `castor factors import`";
+const SAML_KEYS: &str = "before services switch to Castor, import the key and entity ID: run `castor saml import` \
+     with their folder";
 const OIDC: &str =
-    "definitions say how each client is answered: see docs/operating/openid-connect.md";
-const OIDC_KEYS: &str = "before applications see Castor, take over the keys with `castor oidc keys import` and their file";
-pub(super) const BYPASS: &str = "more people are asked than before: write a bypass into the multifactorPolicy of the definitions";
+    "each client is configured in its service definition: see docs/operating/openid-connect.md";
+const OIDC_KEYS: &str = "before services switch to Castor, import the keys: run `castor oidc keys import` with their \
+     file";
+pub(super) const BYPASS: &str = "more users are asked for MFA than before: add a bypass to multifactorPolicy in the service \
+     definitions";
 
-const BY_PROXY: &str = "let your proxy check who it is, and tell Castor the name in a header: write a table [[authn.upstream]] \
-    with header.proxies, as in docs/operating/upstream.md";
-const NO_SCRIPTS: &str = "Castor runs no scripts: delegatedAuthenticationPolicy in a definition chooses the providers, and \
-    oidc.parameters adds to requests";
+const BY_PROXY: &str = "let your reverse proxy authenticate users and pass the name in a header: add a table \
+     [[authn.upstream]] with header.proxies, as in docs/operating/upstream.md";
+const NO_SCRIPTS: &str = "Castor runs no scripts: delegatedAuthenticationPolicy in a service definition selects the \
+     IdPs, and oidc.parameters adds request parameters";
 
 pub(super) const RULES: &[(&str, What)] = &[
     (
         "cas.authn.accept.users",
         What::AnywayIf(
             &[""],
-            "there are no built-in users; a users file (authn.file.path) has hashes of `castor password hash`",
+            "there are no built-in users; use a users file (authn.file.path) with hashes from \
+             `castor password hash`",
         ),
     ),
     (
@@ -35,11 +38,11 @@ pub(super) const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.authn.ldap.*",
-        What::Missing("LDAP is set up in tables of its own: see docs/operating/directory.md"),
+        What::Missing("LDAP is configured in [[authn.ldap]]: see docs/operating/directory.md"),
     ),
     (
         "cas.authn.throttle.*",
-        What::Anyway("failures are counted for the whole cluster by Castor itself"),
+        What::Anyway("Castor counts failed logins across the cluster"),
     ),
     (
         "cas.authn.throttle.failure.threshold",
@@ -55,11 +58,11 @@ pub(super) const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.authn.throttle.core.username-parameter",
-        What::Anyway("failures count by user and address, and by address alone"),
+        What::Anyway("failed logins are counted per user and IP address, and per IP address"),
     ),
     (
         "cas.authn.throttle.bucket4j.*",
-        What::Missing("only failures are throttled; limit requests in the proxy"),
+        What::Missing("only failed logins are throttled; set rate limits in the reverse proxy"),
     ),
     ("cas.authn.oauth.*", What::Missing(OIDC)),
     (
@@ -72,7 +75,10 @@ pub(super) const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.authn.oauth.core.user-profile-view-type",
-        What::Anyway("userinfo has the claims in both places, unless a definition says FLAT"),
+        What::Anyway(
+            "userinfo returns the claims both flat and nested, unless a service definition sets \
+             FLAT",
+        ),
     ),
     (
         "cas.authn.oauth.core.bypass-approval-prompt",
@@ -92,12 +98,13 @@ pub(super) const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.authn.attribute-repository.core.*",
-        What::Anyway("each source has its own rules: merge, cache and optional"),
+        What::Anyway("each source has its own settings: merge, cache and optional"),
     ),
     (
         "cas.authn.attribute-repository.stub.*",
         What::Missing(
-            "this value is the same for everybody: release it as a static attribute in each definition that needs it",
+            "this value is the same for all users: release it as a static attribute in each \
+             service definition that needs it",
         ),
     ),
     (
@@ -109,21 +116,21 @@ pub(super) const RULES: &[(&str, What)] = &[
     (
         "cas.authn.jdbc.*",
         What::Missing(
-            "people cannot sign in against a database: put them into a directory or the users file",
+            "database authentication is not supported: move the users to LDAP or the users file",
         ),
     ),
     (
         "cas.authn.pm.*",
         What::Missing(
-            "nobody can reset a forgotten password here: link your own page in web.help.password. With change_password in \
-             authn.ldap people can change one that has expired",
+            "Castor has no password reset: link to your own page with web.help.password. With \
+             change_password in authn.ldap, users can change an expired password",
         ),
     ),
     (
         "cas.authn.pm.core.enabled",
         What::AnywayIf(
             &["false"],
-            "nobody can reset a forgotten password here: link your own page in web.help.password",
+            "Castor has no password reset: link to your own page with web.help.password",
         ),
     ),
     (
@@ -145,7 +152,8 @@ pub(super) const RULES: &[(&str, What)] = &[
     (
         "cas.authn.*",
         What::Missing(
-            "people come from directories (authn.ldap), the users file (authn.file.path) and other providers (authn.upstream)",
+            "users come from LDAP (authn.ldap), the users file (authn.file.path) and external \
+             IdPs (authn.upstream)",
         ),
     ),
     (
@@ -158,19 +166,22 @@ pub(super) const RULES: &[(&str, What)] = &[
     (
         "cas.authn.pac4j.*",
         What::Missing(
-            "has no counterpart: each provider is a table [[authn.upstream]], as in docs/operating/upstream.md",
+            "has no equivalent: each external IdP is a table [[authn.upstream]], as in \
+             docs/operating/upstream.md",
         ),
     ),
     (
         "cas.authn.pac4j.core.*",
         What::Anyway(
-            "Castor has its own order and caches for providers, and people can return to any node",
+            "Castor uses its own order and caches for external IdPs, and users can return to any \
+             node",
         ),
     ),
     (
         "cas.authn.pac4j.core.name",
         What::Dropped(
-            "the handler is always called DelegatedClientAuthenticationHandler: use that name in definitions",
+            "the handler is always called DelegatedClientAuthenticationHandler: use that name in \
+             service definitions",
         ),
     ),
     (
@@ -188,30 +199,33 @@ pub(super) const RULES: &[(&str, What)] = &[
     (
         "cas.authn.pac4j.core.discovery-selection.*",
         What::Missing(
-            "Castor chooses no provider by the domain that people type: they choose from a list, or at saml.discovery_url",
+            "Castor does not select an IdP by the user's domain: users choose from a list, or at \
+             saml.discovery_url",
         ),
     ),
     (
         "cas.authn.pac4j.core.discovery-selection.selection-type",
         What::AnywayIf(
             &["", "MENU", "menu"],
-            "people choose a provider from a list, or at saml.discovery_url",
+            "users choose an IdP from a list, or at saml.discovery_url",
         ),
     ),
     (
         "cas.authn.pac4j.cookie.*",
-        What::Anyway("the login page shows first the provider that this browser used last"),
+        What::Anyway("the login page lists the browser's last used IdP first"),
     ),
     (
         "cas.authn.pac4j.provisioning.*",
         What::Missing(
-            "Castor makes no accounts at a sign-in: make them before, or give the provider account = \"none\"",
+            "Castor does not provision accounts at login: create them beforehand, or set account \
+             = \"none\" for the IdP",
         ),
     ),
     (
         "cas.authn.pac4j.profile-selection.*",
         What::Missing(
-            "nobody chooses among several accounts: with account = \"required\", the attribute in user names one",
+            "users cannot choose among several accounts: with account = \"required\", the \
+             attribute in `user` selects one",
         ),
     ),
     ("cas.authn.trusted.*", What::Missing(BY_PROXY)),
@@ -240,11 +254,11 @@ pub(super) const RULES: &[(&str, What)] = &[
     ("cas.authn.mfa.gauth.issuer", What::Map(issuer, false)),
     (
         "cas.authn.mfa.gauth.core.code-digits",
-        What::AnywayIf(&["", "6"], "codes have six digits"),
+        What::AnywayIf(&["", "6"], "TOTP codes have six digits"),
     ),
     (
         "cas.authn.mfa.gauth.core.time-step-size",
-        What::AnywayIf(&["", "30"], "a code is shown for 30 seconds"),
+        What::AnywayIf(&["", "30"], "the TOTP time step is 30 seconds"),
     ),
     ("cas.authn.mfa.gauth.bypass.*", What::Dropped(BYPASS)),
     ("cas.authn.mfa.web-authn.*", What::Missing(FACTORS)),
@@ -261,7 +275,7 @@ pub(super) const RULES: &[(&str, What)] = &[
         "cas.authn.mfa.core.global-failure-mode",
         What::AnywayIf(
             &["", "CLOSED", "closed"],
-            "while Duo is down, factors.duo.failure_mode decides; it is closed by default",
+            "factors.duo.failure_mode applies while Duo is down; the default is closed",
         ),
     ),
     (
@@ -270,7 +284,7 @@ pub(super) const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.authn.mfa.*",
-        What::Missing("second factors are codes from apps, security keys and Duo"),
+        What::Missing("the supported factors are TOTP, security keys and Duo"),
     ),
     // SAML 2 applications.
     (
@@ -281,7 +295,7 @@ pub(super) const RULES: &[(&str, What)] = &[
     ("cas.authn.saml-idp.metadata.*", What::Missing(SAML_KEYS)),
     (
         "cas.authn.saml-idp.*",
-        What::Missing("definitions say how each SAML application is answered"),
+        What::Missing("each SAML SP is configured in its service definition"),
     ),
 ];
 
@@ -294,8 +308,8 @@ fn of_everybody(value: &str) -> Mapped {
     }
     if kinds.any(|kind| Factor::parse(kind).is_none() && !kind.contains("duo")) {
         return Err(
-            "Castor has codes from apps (mfa-gauth), security keys (mfa-webauthn) and Duo (mfa-duo); \
-             factors.demanded_of = [\"*\"] asks everybody for one"
+            "Castor supports TOTP (mfa-gauth), security keys (mfa-webauthn) and Duo (mfa-duo); \
+             factors.demanded_of = [\"*\"] requires MFA for all users"
                 .to_owned(),
         );
     }

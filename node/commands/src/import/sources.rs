@@ -86,7 +86,7 @@ impl Repository {
         }
         match (kind, field) {
             (_, "order" | "state" | "id" | "useallqueryattributes") => {
-                Part::Anyway("sources are asked in their order in the file")
+                Part::Anyway("attribute sources are queried in the order of the file")
             }
             (Kind::Ldap, _) => directories::part(field, value, &password_file(&name(kind, number))),
             // Without the parameters after the address, which may contain a password.
@@ -124,17 +124,18 @@ impl Repository {
                 "isolationlevelname" | "propagationbehaviorname" | "isolateinternalqueries",
             )
             | (Kind::Jdbc, "connectiontimeout" | "requireallattributes" | "querytype") => {
-                Part::Anyway("a database has limits of its own")
+                Part::Anyway("Castor uses its own limits for databases")
             }
             (Kind::Jdbc, _) if field.starts_with("pool.") => {
-                Part::Anyway("a database has limits of its own")
+                Part::Anyway("Castor uses its own limits for databases")
             }
-            (Kind::Json, "location") if value.starts_with("classpath:") => {
-                Part::Yours("copy this file out of the program, and name it in file".to_owned())
-            }
+            (Kind::Json, "location") if value.starts_with("classpath:") => Part::Yours(
+                "copy this file out of the Apereo CAS archive, and set `file` to its path"
+                    .to_owned(),
+            ),
             (Kind::Json, "location") => keep(&mut self.fields, "file"),
             (Kind::Jdbc | Kind::Json, _) => Part::Yours(
-                "has no counterpart: see docs/operating/users.md#attribute-sources".to_owned(),
+                "has no equivalent: see docs/operating/users.md#attribute-sources".to_owned(),
             ),
         }
     }
@@ -200,7 +201,7 @@ fn url(jdbc: &str, user: &str) -> Result<String, String> {
         "postgresql" | "mysql" | "mariadb" if !place.is_empty() => {
             Ok(format!("{kind}://{user}@{place}"))
         }
-        _ => Err("only PostgreSQL, MySQL and MariaDB can be asked".to_owned()),
+        _ => Err("only PostgreSQL, MySQL and MariaDB are supported".to_owned()),
     }
 }
 
@@ -257,7 +258,7 @@ pub(super) fn found(
             }
             Ok(value) if value.is_empty() => Part::Anyway("not set"),
             Ok(_) if rules.are_unused => {
-                Part::Anyway("merger is NONE, so nobody gets attributes of this repository")
+                Part::Anyway("merger is NONE, so the attributes of this repository are not used")
             }
             Ok(value) => repository.set_field((kind, number), field, property, value.trim()),
             Err(why) => Part::Yours(why),
@@ -292,7 +293,7 @@ pub(super) fn found(
             })
         });
         if let Err(why) = read {
-            let why = format!("this source cannot be taken over: {why}");
+            let why = format!("this source cannot be imported: {why}");
             directories::refuse(outcomes, &lines, &why);
         }
     }

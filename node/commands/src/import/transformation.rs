@@ -16,14 +16,14 @@ pub(super) const KEY: &str = "authn.drop_domains";
 /// The beginning of the fields, in the form in which Spring compares them.
 pub(super) const FIELD: &str = "principaltransformation.";
 
-const OTHER_PATTERN: &str = "Castor drops only domains that are named: list them in authn.drop_domains, such as \
-    [\"EXAMPLE\", \"example.edu\"]";
-const FOR_ALL: &str = "authn.drop_domains holds for all directories: set it to this domain if people of the other directories \
-    never need it in their names";
+const OTHER_PATTERN: &str = "Castor strips only the domains listed in authn.drop_domains, such as [\"EXAMPLE\", \
+     \"example.edu\"]";
+const FOR_ALL: &str = "authn.drop_domains applies to all directories: add this domain only if no user name in the \
+     other directories needs it";
 const ADDED: &str =
     "write this into the filter of the directory, such as (userPrincipalName={user}@example.edu)";
 const CASE: &str =
-    "applications get the name as the directory has it: check that it is written there in this way";
+    "services receive the user name as stored in the directory: check that its case is right there";
 
 /// The domains that all directories drop. The result for each property goes into `outcomes`, by its line.
 pub(super) fn found(
@@ -56,7 +56,7 @@ pub(super) fn found(
                 "caseconversion" if value.eq_ignore_ascii_case("none") => Part::Anyway("not set"),
                 "caseconversion" => Part::Yours(CASE.to_owned()),
                 "prefix" | "suffix" => Part::Yours(ADDED.to_owned()),
-                _ => Part::Yours("has no counterpart: see authn.drop_domains".to_owned()),
+                _ => Part::Yours("has no equivalent: see authn.drop_domains".to_owned()),
             },
         };
         note(outcomes, property.line, directories::KEY, part);

@@ -185,7 +185,7 @@ pub(super) fn throttle_range(value: &str) -> Mapped {
             }
             Ok(keys)
         }
-        Ok(_) => Err("is longer than authn.throttle.window may be, 1h".to_owned()),
+        Ok(_) => Err("is longer than 1h, the maximum of authn.throttle.window".to_owned()),
         Err(_) => Err("is not a number".to_owned()),
     }
 }
@@ -196,7 +196,7 @@ pub(super) fn throttle_pause(value: &str) -> Mapped {
     match duration_ms(value, 1000)? {
         0 => Ok(Vec::new()),
         ms @ 5_000..=900_000 => Ok(text("authn.throttle.max_delay", period(ms))),
-        _ => Err("is not within 5s and 15m; set authn.throttle.max_delay".to_owned()),
+        _ => Err("is not between 5s and 15m; set authn.throttle.max_delay".to_owned()),
     }
 }
 
@@ -234,7 +234,7 @@ pub(super) fn same_site(value: &str) -> Mapped {
     match value.to_ascii_lowercase().as_str() {
         "" | "none" => Ok(text("web.cookie.same_site", "none")),
         word @ ("lax" | "strict") => Ok(text("web.cookie.same_site", word)),
-        _ => Err("is none, lax or strict in Castor".to_owned()),
+        _ => Err("must be none, lax or strict in Castor".to_owned()),
     }
 }
 
@@ -303,7 +303,8 @@ pub(super) fn released_to_all(value: &str) -> Mapped {
     match names.as_slice() {
         [] => Ok(Vec::new()),
         names => Err(format!(
-            "every application gets {} there: add that to the attributeReleasePolicy of each definition",
+            "Apereo CAS releases {} to every service: add that to the attributeReleasePolicy of \
+             each service definition",
             names.join(", ")
         )),
     }

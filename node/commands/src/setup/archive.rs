@@ -58,7 +58,7 @@ impl Archive {
     fn entry(&mut self, path: &str, content: &[u8], mode: u32, kind: u8) -> anyhow::Result<()> {
         let path = format!("{}/{path}", self.folder);
         let Some((prefix, name)) = split(&path) else {
-            bail!("{path}: the name is too long for an archive; take a shorter one");
+            bail!("{path}: the name is too long for an archive; use a shorter one");
         };
         let mut header = [0_u8; BLOCK];
         let mut put = |at: usize, bytes: &[u8]| {

@@ -192,7 +192,7 @@ fn encoded(path: &Path, room: &mut u64) -> anyhow::Result<String> {
         .len();
     let Some(left) = room.checked_sub(size) else {
         bail!(
-            "{shown}: all files together are larger than {} MiB; move what the nodes do not need",
+            "{shown}: the files exceed {} MiB in total; remove what the nodes do not need",
             BYTES_MAX >> 20
         );
     };
@@ -254,19 +254,20 @@ pub(super) fn take_over(
     let Common { node, cluster, .. } = common;
     if common.format != FORMAT {
         bail!(
-            "this comes from another release of `castor setup export`: use the program of the same release here"
+            "this export comes from another release: run `castor setup write` with the same \
+             release"
         );
     }
     if cluster != name {
         bail!("{node} belongs to the cluster {cluster:?}, and the plan is for {name:?}");
     }
     let authority = dir.join("authority/ca.pem");
-    let known = text(&authority).context("put back the folder authority/ of this cluster first")?;
+    let known = text(&authority).context("restore this cluster's authority/ folder first")?;
     // The last line of a certificate tells it from others.
     let last = known.lines().rfind(|line| !line.starts_with('-'));
     if !last.is_some_and(|last| common.authority.contains(last)) {
         bail!(
-            "{node} has another authority than {}: take the folder of its cluster",
+            "{node} has a different CA than {}: use the setup folder of its cluster",
             authority.display()
         );
     }
@@ -277,7 +278,7 @@ pub(super) fn take_over(
         if let Some(before) = before.filter(|before| before != EMPTY.as_bytes()) {
             files::write(&dir.join(format!("{name}.old")), &before, PRIVATE)?;
             notes.push(format!(
-                "took {name} from {node}; the old one is beside it: {name}.old"
+                "copied {name} from {node}; the previous file is {name}.old"
             ));
         }
         files::write(&path, bytes, PRIVATE)
@@ -289,7 +290,7 @@ pub(super) fn take_over(
     notes.extend(replace(&dir.join("services"), &common.services, node)?);
     notes.extend(replace(&dir.join(FILES), &common.files, node)?);
     notes.extend(overruled.into_iter().map(|key| {
-        format!("{key} on {node} is not what the plan says; the new archives follow the plan")
+        format!("{key} on {node} differs from the plan; the new archives follow the plan")
     }));
     notes.extend(common.elsewhere.iter().map(|path| {
         format!("{path} is not in the archives: copy it from {node} to each host that needs it")
@@ -336,9 +337,9 @@ fn replace(
     if folder.exists() {
         std::fs::rename(folder, &old).with_context(|| format!("cannot move {shown}"))?;
     }
-    std::fs::rename(&new, folder).with_context(|| format!("cannot make {shown}"))?;
+    std::fs::rename(&new, folder).with_context(|| format!("cannot create {shown}"))?;
     Ok((!present.is_empty())
-        .then(|| format!("took {name}/ from {node}; the old ones are in {name}.old/")))
+        .then(|| format!("copied {name}/ from {node}; the previous files are in {name}.old/")))
 }
 
 /// The files below `folder`, by their paths in it.
@@ -370,7 +371,7 @@ pub(super) fn present(folder: &Path) -> anyhow::Result<BTreeMap<PathBuf, Vec<u8>
 fn decoded(name: &str, content: &str) -> anyhow::Result<Vec<u8>> {
     BASE64_STANDARD
         .decode(content)
-        .with_context(|| format!("{name}: not what `castor setup export` prints"))
+        .with_context(|| format!("{name}: not the output of `castor setup export`"))
 }
 
 /// The settings of a node without those that the setup writes for each node, and the keys about which the plan, with

@@ -5,20 +5,20 @@ install -d -o root -g castor -m 0750 /etc/castor /etc/castor/pki /etc/castor/ser
 install -d -o castor -g castor -m 0750 /var/log/castor
 sums=/etc/castor/.installed
 
-# With the keys of another authority this node would leave its cluster, and people would sign in to an empty one. An authority
-# that is being replaced stands in the new file, too. The last line of a certificate tells it from others.
+# With keys from another CA, this node would leave its cluster and serve logins from an empty one. During a CA rotation,
+# the new file also contains the old CA. The last line of a certificate identifies it.
 authority=/etc/castor/pki/ca.pem
 if [ "$replace" = no ] && [ -e "$authority" ] && ! grep -qxF -e "$(grep -v -e '^-' "$authority" | tail -n 1)" pki/ca.pem; then
-  fail "this host belongs to a cluster of another authority. Copy the folder of that cluster's setup beside the plan and write the \
+  fail "this host belongs to a cluster with another CA. Copy that cluster's setup folder next to the plan and write the \
 archives again. To move the host to the new cluster, run install --replace"
 fi
 
-# The list, and not the folder, says what is in force: an earlier archive may have been unpacked here, too.
+# Install the listed files, not the whole folder: an earlier archive may have been unpacked here, too.
 while IFS= read -r file; do
   install -d -o root -g castor -m 0750 "/etc/castor/$(dirname "$file")"
   put "$file" "/etc/castor/$file" root:castor 0640
 done <files
-# A definition that is gone from the folder of the setup goes from here, too.
+# Remove service definitions that are no longer in the setup folder.
 find /etc/castor/services -type f | while IFS= read -r file; do
   if ! grep -qxF "${file#/etc/castor/}" files && untouched "$file"; then
     rm "$file"
@@ -30,27 +30,27 @@ program=/usr/local/bin/castor
 unit=/etc/systemd/system/castor.service
 packaged=/usr/lib/systemd/system/castor.service
 if [ -x /usr/bin/castor ] && [ -e "$packaged" ]; then
-  # The host has Castor's package: its program and its unit are the only ones. A unit that was changed on this host stays.
+  # The host has Castor's package: use its binary and its unit. A unit that was changed on this host stays.
   rm -f "$program"
   program=/usr/bin/castor
   if [ -e "$unit" ] && untouched "$unit"; then rm "$unit"; fi
   [ ! -e "$unit" ] || sed -i "s|/usr/local/bin/castor|$program|" "$unit"
-  say "runs the program of the package, $("$program" --version)"
+  say "uses the packaged binary, $("$program" --version)"
 else
   put castor "$program" root:root 0755
   put castor.service "$unit" root:root 0644
 fi
 put castor.toml /etc/castor/castor.toml root:castor 0640
 put 60-castor.conf /etc/sysctl.d/60-castor.conf root:root 0644
-sysctl -q -p /etc/sysctl.d/60-castor.conf || say "the receive buffer of UDP stays as it is"
+sysctl -q -p /etc/sysctl.d/60-castor.conf || say "could not raise the UDP buffer limits"
 
 # As the service's user, who must be able to read all of it.
 runuser -u castor -- "$program" config check ||
-  fail "the service was not started anew, because its configuration is wrong"
+  fail "the service was not restarted, because its configuration is invalid"
 systemctl daemon-reload
 systemctl enable --quiet castor
-# A running node takes users, definitions and certificates by itself, but not these. What it was last started with is noted, because
-# a package, or an earlier run that ended before the restart, may have replaced them under a running node. Of the units one may be missing.
+# A running node reloads users, definitions and certificates, but not these files. Record their checksums at each start, because
+# a package, or an earlier run that ended before the restart, may have replaced them under a running node. One of the units may be missing.
 started=/etc/castor/.started
 sha256sum "$program" "$packaged" "$unit" /etc/castor/castor.toml /etc/sysctl.d/60-castor.conf >"$started.tmp" 2>/dev/null || true
 if cmp -s "$started.tmp" "$started"; then systemctl start castor; else systemctl restart castor; fi ||
@@ -63,13 +63,13 @@ until "$program" status 2>/dev/null | grep -q "^{{ name }} is ready"; do
   [ "$left" -gt 0 ] || fail "the node runs, but is not ready after a minute; see: castor status"
   sleep 0.5
 done
-# The first node of a new cluster is alone. One that was added must meet the others, or it would be a cluster of its own.
+# The first node of a new cluster is alone. One that was added must reach the others, or it would be a cluster of its own.
 joined=/etc/castor/.joined
 status=$("$program" status 2>/dev/null) || true
 if ! echo "$status" | grep -q "^no other node is known"; then
   touch "$joined"
 elif [ -e added ] && [ ! -e "$joined" ] && echo "$status" | grep "^seed " >&2; then
-  fail "the node has met no other node. Open 8445/udp between all nodes in both directions, then run this again"
+  fail "the node cannot reach any other node. Open 8445/udp between all nodes in both directions, then run this again"
 fi
 say "ready"
 # What an operator should know at once, such as a setting that the other nodes have and this one lacks.

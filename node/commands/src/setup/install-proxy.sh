@@ -11,7 +11,7 @@ for file in tls/*; do
 done
 # A kernel without IPv6 refuses the address.
 [ -e /proc/net/if_inet6 ] || sed -i '/listen \[::\]/d' nginx.conf
-nginx -t -q -c "$PWD/nginx.conf" || fail "nginx was left as it is, because it refuses this configuration"
+nginx -t -q -c "$PWD/nginx.conf" || fail "nginx was not changed, because it rejects this configuration"
 if [ ! -e /etc/nginx/nginx.conf.before-castor ] && [ -e /etc/nginx/nginx.conf ] && ! grep -q "  /etc/nginx/nginx.conf" "$sums"; then
   mv /etc/nginx/nginx.conf /etc/nginx/nginx.conf.before-castor
   say "moved /etc/nginx/nginx.conf to /etc/nginx/nginx.conf.before-castor"

@@ -107,14 +107,15 @@ pub(super) fn run(args: &SetupArgs) -> Done {
             let Everywhere { nodes, .. } = read_answer(&missing)?;
             if nodes.iter().any(|node| !node.missing.is_empty()) {
                 return Err(anyhow!(
-                    "many users or definitions are missing from the files of a node: put them back, or run `castor config confirm`"
+                    "many users or service definitions are missing from a node's files: restore \
+                     them, or run `castor config confirm`"
                 )
                 .into());
             }
             let keys = client.get("/admin/v1/keys/export")?;
             let Ring { ring } = read_answer(&keys)?;
             let common = common::export(&args.config, ring)?;
-            print(&serde_json::to_string(&common).context("the answer")?)
+            print(&serde_json::to_string(&common).context("the response")?)
         }
     }
 }
@@ -131,7 +132,7 @@ fn given(from: &Path) -> anyhow::Result<Common> {
     let bytes = Zeroizing::new(bytes.with_context(|| format!("cannot read {shown}"))?);
     let text = Zeroizing::new(config::text::decode(&bytes).with_context(|| shown.to_string())?);
     serde_json::from_str(&text)
-        .with_context(|| format!("{shown}: not what `castor setup export` prints"))
+        .with_context(|| format!("{shown}: not the output of `castor setup export`"))
 }
 
 fn write(args: &WriteArgs, clock: &Clock, rng: &Rng) -> Done {
@@ -142,20 +143,21 @@ fn write(args: &WriteArgs, clock: &Clock, rng: &Rng) -> Done {
         None => args.plan.with_extension(""),
     };
     if dir == args.plan {
-        let says = format!("{}: give the folder with --dir", args.plan.display());
+        let says = format!("{}: specify the folder with --dir", args.plan.display());
         return Err(Failure::Usage(says));
     }
     let users = dir.join("users.toml");
     if args.password && users.exists() {
         let says = format!(
-            "{} exists, and --password is for the first user alone; put the output of `castor password hash` there",
+            "{} exists, and --password only sets the first user's password; put the output of \
+             `castor password hash` into that file",
             users.display()
         );
         return Err(Failure::Usage(says));
     }
     let program = match &args.program {
         Some(program) => program.clone(),
-        None => std::env::current_exe().context("where is this program?")?,
+        None => std::env::current_exe().context("cannot find the castor binary")?,
     };
     let program =
         std::fs::read(&program).with_context(|| format!("cannot read {}", program.display()))?;
@@ -169,7 +171,7 @@ fn write(args: &WriteArgs, clock: &Clock, rng: &Rng) -> Done {
     let given = args.from.as_deref().map(given).transpose()?;
     let written = folder.write(&program, password, given.as_ref())?;
     if args.json {
-        let written = serde_json::to_value(&written).context("the answer")?;
+        let written = serde_json::to_value(&written).context("the response")?;
         return print_json(&written);
     }
     print(&describe(&written))
@@ -179,7 +181,7 @@ fn write(args: &WriteArgs, clock: &Clock, rng: &Rng) -> Done {
 fn describe(written: &Written) -> String {
     let mut out = String::new();
     for path in &written.made {
-        out.push_str(&format!("made {}\n", path.display()));
+        out.push_str(&format!("created {}\n", path.display()));
     }
     for note in &written.notes {
         out.push_str(&format!("{note}\n"));
@@ -197,12 +199,12 @@ fn describe(written: &Written) -> String {
         return out;
     };
     out.push_str(&format!(
-        "\nThen sign in at {}/login as {user}",
+        "\nThen log in at {}/login as {user}",
         written.public_url
     ));
     match &written.password {
         Some(password) => out.push_str(&format!(
-            " with the password {password}\n(shown this once; {} has its hash)\n",
+            " with the password {password}\n(shown only once; {} has its hash)\n",
             written.folder.join("users.toml").display()
         )),
         None => out.push('\n'),
@@ -229,7 +231,7 @@ pub fn make_folder(dir: &Path) -> anyhow::Result<PathBuf> {
         .mode(0o700)
         .create(dir)
         .and_then(|()| dir.canonicalize())
-        .with_context(|| format!("cannot make {}", dir.display()))
+        .with_context(|| format!("cannot create {}", dir.display()))
 }
 
 /// 16 characters that are hard to mix up, about 80 bits.

@@ -47,7 +47,7 @@ impl Plan {
     pub(super) fn read(file: &Path, now_ms: u64) -> Result<Self, String> {
         let shown = file.display();
         let text = castor_config::source::read_bounded(file).map_err(|error| {
-            format!("{shown}: cannot be read: {error}; `castor setup plan > {shown}` makes one")
+            format!("{shown}: cannot be read: {error}; `castor setup plan > {shown}` creates one")
         })?;
         let table: Table = toml::from_str(&text).map_err(|error| {
             let line = error
@@ -258,7 +258,7 @@ impl Reader {
             && !secrets::names(&certificate, host)
         {
             let says = format!(
-                "{} is not for {host}, the host in public_url; name another",
+                "{} is not valid for {host}, the host in public_url; use another certificate",
                 certificate.display()
             );
             self.note("certificate", &says);
@@ -272,7 +272,7 @@ impl Reader {
         let Some(Value::Table(found)) = self.table.remove("nodes") else {
             self.note(
                 "nodes",
-                "is missing; name each node with its address: cas1 = \"10.0.0.1\"",
+                "is missing; list each node with its IP address: cas1 = \"10.0.0.1\"",
             );
             return (nodes, zones);
         };
@@ -287,10 +287,7 @@ impl Reader {
             let parsed = match NodeName::parse(&name) {
                 Ok(name) if !TAKEN.contains(&name.as_str()) => name,
                 Ok(_) => {
-                    self.note(
-                        &key,
-                        "this name has another meaning here; take one such as cas1",
-                    );
+                    self.note(&key, "this name is reserved; use one such as cas1");
                     continue;
                 }
                 Err(error) => {
@@ -306,7 +303,7 @@ impl Reader {
             if nodes.values().any(|other| *other == at) {
                 self.note(
                     &key,
-                    &format!("another node has the address {at}, too; each needs its own"),
+                    &format!("another node already has the address {at}; each needs its own"),
                 );
             }
             nodes.insert(parsed, at);
@@ -317,15 +314,18 @@ impl Reader {
     fn leftover(&mut self) {
         let keys: Vec<String> = self.table.keys().cloned().collect();
         for key in keys {
-            self.note(&key, "is unknown here; `castor setup plan` prints all keys");
+            self.note(
+                &key,
+                "is not a plan setting; `castor setup plan` prints all settings",
+            );
         }
     }
 }
 
-const ADDRESS: &str = "an IP address that the other hosts reach, such as \"10.0.0.1\"";
+const ADDRESS: &str = "an IP address that the other hosts can reach, such as \"10.0.0.1\"";
 
-const NODE: &str = "an IP address that the other hosts reach, such as \"10.0.0.1\", or one with a zone: \
-                    { address = \"10.0.0.1\", zone = \"north\" }";
+const NODE: &str = "an IP address that the other hosts can reach, such as \"10.0.0.1\", or one with a zone: { \
+     address = \"10.0.0.1\", zone = \"north\" }";
 
 /// A node's address, alone or in a table with its zone.
 fn node(value: &Value) -> Option<(IpAddr, Option<ZoneName>)> {
@@ -410,7 +410,7 @@ mod tests {
             (
                 "address = \"10.0.0.10\"",
                 "adress = \"10.0.0.10\"",
-                "proxy.adress: is unknown",
+                "proxy.adress: is not a plan setting",
             ),
             ("#certificate", "certificate", "proxy.key: is missing"),
             ("cas2 = ", "Cas_2 = ", "nodes.Cas_2: "),

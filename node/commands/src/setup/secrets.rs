@@ -56,7 +56,7 @@ impl Identity {
 
     /// What to do about a key for which no certificate can be issued.
     fn unusable(&self) -> String {
-        format!("{}: remove it to have another made", self.key.display())
+        format!("{}: remove it to generate a new one", self.key.display())
     }
 }
 
@@ -93,7 +93,7 @@ pub fn authority(
     if place.certificate.exists() {
         if !place.key.exists() {
             bail!(
-                "{} is missing: put it back, for nothing can be issued without it",
+                "{} is missing: restore it, because no certificate can be issued without it",
                 place.key.display()
             );
         }
@@ -102,7 +102,7 @@ pub fn authority(
     }
     if place.key.exists() {
         bail!(
-            "{} is missing: put it back, or remove {} to have another authority made",
+            "{} is missing: restore it, or remove {} to create a new CA",
             place.certificate.display(),
             place.key.display()
         );
@@ -131,7 +131,7 @@ pub(crate) fn new_ring(now_ms: u64, rng: &Rng) -> anyhow::Result<Zeroizing<Strin
     let secret = Zeroizing::new(rng.bytes::<32>());
     let id = KeyId(u32::from_le_bytes(rng.bytes()));
     let ring = KeyRing::new(None, ClusterKey::new(id, secret, now_ms), None)
-        .context("cannot make a key ring")?;
+        .context("cannot create a key ring")?;
     Ok(ring.format())
 }
 
@@ -186,7 +186,8 @@ pub fn web(
     }
     if is_foreign(&place.certificate, authority) {
         bail!(
-            "{} is from another authority, and it ends soon, lacks its key or is not for {}: put another there, or remove it",
+            "{} is from another CA, and it expires soon, lacks its key or is not valid for {}: \
+             replace or remove it",
             place.certificate.display(),
             hosts.join(" and ")
         );

@@ -77,7 +77,7 @@ impl NodeText {
     /// # Errors
     /// When the text does not fit, which a test would have found.
     pub fn render(&self) -> anyhow::Result<String> {
-        fill(NODE, self).context("the text of castor.toml")
+        fill(NODE, self).context("cannot generate castor.toml")
     }
 }
 
@@ -87,7 +87,7 @@ impl NginxText {
     /// # Errors
     /// When the text does not fit, which a test would have found.
     pub fn render(&self) -> anyhow::Result<String> {
-        fill(NGINX, self).context("the text of nginx.conf")
+        fill(NGINX, self).context("cannot generate nginx.conf")
     }
 }
 

@@ -51,8 +51,8 @@ const OWN: [&str; 8] = [
 ];
 const UNIT: &str = include_str!("../../../../docs/operating/castor.service");
 const RULES: &[u8] = include_bytes!("../../../../monitoring/castor-rules.yml");
-const SYSCTL: &str = "# Castor asks for 4 MiB on its cluster port; the system grants at most these.\n\
-                      net.core.rmem_max = 4194304\nnet.core.wmem_max = 4194304\n";
+const SYSCTL: &str = "# Castor requests 4 MiB socket buffers for its cluster port. These are the kernel's \
+     limits.\nnet.core.rmem_max = 4194304\nnet.core.wmem_max = 4194304\n";
 const INSTALL: &str = include_str!("install.sh");
 const INSTALL_NODE: &str = include_str!("install-node.sh");
 const INSTALL_PROXY: &str = include_str!("install-proxy.sh");
@@ -186,7 +186,8 @@ impl Folder<'_> {
         let is_set_up = folder.join("ca.pem").exists() && self.dir.join("users.toml").exists();
         if is_set_up && !ring.exists() {
             bail!(
-                "{} is missing: put it back, for the nodes must all have the same; each has it in /etc/castor/pki",
+                "{} is missing: restore it from /etc/castor/pki on any node, because all nodes \
+                 need the same one",
                 ring.display()
             );
         }
@@ -249,7 +250,8 @@ impl Folder<'_> {
                 && other != *name
             {
                 bail!(
-                    "{} belongs to the cluster {other:?} and not to {name:?}; give another folder with --dir",
+                    "{} belongs to the cluster {other:?} and not to {name:?}; specify another \
+                     folder with --dir",
                     place.certificate.display()
                 );
             }
@@ -277,8 +279,8 @@ impl Folder<'_> {
         let hash = password::hash(&password, password::DEFAULT_COST, self.rng)?;
         let name = toml::Value::from(self.plan.user.as_str());
         let text = format!(
-            "# One table for each person. `castor password hash` makes the hash of a password.\n\
-             [[user]]\nname = {name}\npassword = \"{hash}\"\n"
+            "# One table for each user. Create password hashes with `castor password \
+             hash`.\n[[user]]\nname = {name}\npassword = \"{hash}\"\n"
         );
         Ok(Users {
             text: Zeroizing::new(text.into_bytes()),
@@ -297,7 +299,8 @@ impl Folder<'_> {
         let mut notes = Vec::new();
         if known.as_deref() == Some("") {
             notes.push(format!(
-                "no definition was made for {application}: this cluster comes from a backup, and so do its definitions"
+                "no service definition was created for {application}: this cluster and its \
+                 definitions were restored from a backup"
             ));
         } else if known.as_ref() != Some(application) {
             let (name, text) = definition(application);
@@ -357,7 +360,8 @@ impl Folder<'_> {
             let inside = path.display().to_string();
             if OWN.contains(&&*inside) || files.iter().any(|(known, _)| *known == inside) {
                 bail!(
-                    "files/{inside}: the archive has a file of this name already; give it another, or remove it"
+                    "files/{inside}: the archive already has a file with this name; rename or \
+                     remove it"
                 );
             }
             files.push((inside, self.dir.join(common::FILES).join(path)));
@@ -379,7 +383,7 @@ impl Folder<'_> {
     /// Everything that the host of nginx gets.
     fn proxy(&self) -> anyhow::Result<Vec<u8>> {
         let mut archive = Archive::new("proxy", self.now_ms)?;
-        let script = install("proxy", "nginx before the Castor nodes", INSTALL_PROXY)?;
+        let script = install("proxy", "nginx in front of the Castor nodes", INSTALL_PROXY)?;
         archive.program("install", script.as_bytes())?;
         archive.file("nginx.conf", nginx(self.plan).render()?.as_bytes())?;
         let front = self.front();
@@ -404,9 +408,9 @@ impl Folder<'_> {
             .map(|at| format!("\"{}\"", SocketAddr::new(*at, OPS_PORT)))
             .collect();
         let text = format!(
-            "# For prometheus.yml, on a host that `monitoring` in the plan names.\n\
-             rule_files:\n  - castor-rules.yml\nscrape_configs:\n  \
-             - job_name: castor\n    static_configs:\n      - targets: [{}]\n",
+            "# For prometheus.yml, on a host listed under `monitoring` in the \
+             plan.\nrule_files:\n  - castor-rules.yml\nscrape_configs:\n  - job_name: castor\n    \
+             static_configs:\n      - targets: [{}]\n",
             nodes.join(", ")
         );
         files::write(&self.dir.join("prometheus.yml"), text.as_bytes(), PUBLIC)

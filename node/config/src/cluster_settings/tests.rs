@@ -101,8 +101,8 @@ fn what_this_release_cannot_read_is_left_out_and_told_and_the_rest_is_in_force()
     assert_eq!(config.tickets.st.life.as_secs(), 10);
     let told = live.left_out();
     for (line, says) in told.iter().zip([
-        "a.later.key: unknown key",
-        "cluster.name: belongs to each node",
+        "a.later.key: unknown setting",
+        "cluster.name: cannot be set cluster-wide",
         "saml.issuer: the value is not valid TOML",
         "web.title: the value is longer",
         "tickets.pt.life: expected a duration",
@@ -131,17 +131,17 @@ fn a_change_is_judged_by_everything_that_this_node_has() {
         (
             "web.titel",
             Some("\"a\""),
-            "web.titel: unknown key; did you mean web.title?",
+            "web.titel: unknown setting; did you mean web.title?",
         ),
         (
             "ops.listen",
             Some("\"a\""),
-            "ops.listen: belongs to each node",
+            "ops.listen: cannot be set cluster-wide",
         ),
         (
             "web.title",
             Some("5"),
-            "web.title: expected a text, found integer 5",
+            "web.title: expected a string, found integer 5",
         ),
         (
             "tickets.st.life",

@@ -245,11 +245,12 @@ impl Upstream {
         let name = self.name.as_str();
         let is_name = name.starts_with(char::is_alphanumeric) && name.chars().all(symbol);
         if !is_name || name.len() > 64 || name.ends_with(' ') || ["login", "idp"].contains(&name) {
-            let says = "must be up to 64 letters, digits, blanks, `-`, `_` and `.`, and neither `login` nor `idp`";
+            let says = "must be up to 64 letters, digits, spaces, `-`, `_` and `.`, and neither `login` \
+                 nor `idp`";
             return wrong("name", says);
         }
         let Some(protocol) = self.protocol() else {
-            let says = "give the keys of exactly one of them, such as oidc.issuer";
+            let says = "configure exactly one of them, for example with oidc.issuer";
             return wrong("oidc, github, saml, cas, header", says);
         };
         protocol.check()?;
@@ -262,15 +263,18 @@ impl Upstream {
             return wrong("logo", "must begin with https://, or with / for this host");
         }
         if self.header.is_some() && self.return_by == Some(ReturnBy::Query) {
-            return wrong("return_by", "the header counts only at /login/NAME");
+            return wrong("return_by", "the header is accepted only at /login/NAME");
         }
         let is_unknown = |id: &&String| !FACTORS.contains(&id.as_str());
         if let Some(id) = self.factors.values().find(is_unknown) {
-            let says = format!("{id:?} is no factor; give one of {}", FACTORS.join(", "));
+            let says = format!(
+                "{id:?} is not an MFA provider id; use one of {}",
+                FACTORS.join(", ")
+            );
             return wrong("factors", &says);
         }
         if let Some((name, _)) = self.require.iter().find(|(_, all)| all.is_empty()) {
-            let says = format!("{name}: the list is empty, so nobody could sign in");
+            let says = format!("{name}: the list is empty, so no user could log in");
             return wrong("require", &says);
         }
         if self.attributes.values().any(|name| name.trim().is_empty()) {
@@ -283,48 +287,55 @@ impl Upstream {
     fn check_names(&self) -> Result<(), Mistake> {
         let wrong = |key, says: &str| Err((key, says.to_owned()));
         if self.user.trim().is_empty() {
-            return wrong("user", "is empty: name the attribute that names the person");
+            return wrong(
+                "user",
+                "is empty: set the attribute that holds the user name",
+            );
         }
         let pattern = self.pattern().map_err(|says| ("user_pattern", says))?;
         let groups = pattern.map_or(0, |pattern| pattern.captures_len() - 1);
         if groups > 1 {
-            let says =
-                "has several groups, but only one can be the name: write the others as (?:…)";
+            let says = "has several capture groups, but only one can be the user name: write the others \
+                 as (?:…)";
             return wrong("user_pattern", says);
         }
         let symbol = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         let is_bad = |domain: &&String| domain.is_empty() || !domain.chars().all(symbol);
         if let Some(domain) = self.domains.iter().find(is_bad) {
-            let says = format!("{domain:?} is no domain such as \"example.edu\"");
+            let says = format!("{domain:?} is not a domain such as \"example.edu\"");
             return wrong("domains", &says);
         }
         if self.names_by_mail() && self.domains.is_empty() {
-            let says = "must name the domains in which this provider alone assigns addresses, because user is a mail \
-                        address: people can often choose theirs. Better choose an attribute that they cannot change";
+            let says = "must list the domains in which only this IdP assigns addresses, because user is \
+                 an email address, which users can often choose. Prefer an attribute that they \
+                 cannot change";
             return wrong("domains", says);
         }
         let is_scoped = !self.domains.is_empty() || self.is_federation();
         match self.account {
             Account::Required if self.prefix.is_some() => wrong(
                 "prefix",
-                "is only for account = \"none\": an account has its own name",
+                "is only for account = \"none\": a local account already has a user name",
             ),
             Account::Required if self.is_federation() && self.domains.is_empty() && groups > 0 => {
-                let says = "must name the domains whose people have accounts here: otherwise every member of the \
-                            federation could name them";
+                let says = "must list the domains whose users have local accounts: otherwise any IdP in \
+                     the federation could log in to them";
                 wrong("domains", says)
             }
             Account::Required if self.user_pattern.is_none() => wrong(
                 "user_pattern",
-                "must say which accounts this provider may name, such as '([a-z0-9]+)@example\\.edu', or '.+' for all",
+                "must match the accounts that this IdP may log in to, such as \
+                 '([a-z0-9]+)@example\\.edu', or '.+' for all",
             ),
             Account::None if self.prefix.is_none() && (!is_scoped || groups > 0) => wrong(
                 "prefix",
-                "people without an account need names of their own: set prefix, such as \"github:\", or set domains \
-                 and keep the domain in the name. prefix = \"\" gives this provider all names that nobody else has",
+                "users without a local account need distinct names: set prefix, such as \
+                 \"github:\", or set domains and keep the domain in the name. prefix = \"\" lets \
+                 this IdP use any name that is not taken",
             ),
             Account::None if self.is_federation() && groups > 0 && self.domains.len() != 1 => {
-                let says = "has a group, so people of two members of the federation could get the same name";
+                let says = "has a capture group, so users of two IdPs in the federation could get the \
+                     same name";
                 wrong("user_pattern", says)
             }
             _ => Ok(()),
@@ -345,7 +356,10 @@ impl Upstream {
         compiled.map_err(|error| {
             let text = error.to_string();
             let last = text.lines().last().unwrap_or_default();
-            format!("is no pattern: {}", last.trim_start_matches("error: "))
+            format!(
+                "is not a valid regular expression: {}",
+                last.trim_start_matches("error: ")
+            )
         })
     }
 
@@ -392,7 +406,7 @@ impl Upstreams {
 }
 
 impl Value for Upstreams {
-    const EXPECTED: &'static str = "one table [[authn.upstream]] for each provider";
+    const EXPECTED: &'static str = "one table [[authn.upstream]] for each external IdP";
     const EMPTY_IS_A_VALUE: bool = true;
 
     fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
@@ -400,7 +414,7 @@ impl Value for Upstreams {
             return Err(Mismatch::default());
         };
         if tables.len() > UPSTREAMS_MAX {
-            let says = format!("there are more than {UPSTREAMS_MAX} providers");
+            let says = format!("there are more than {UPSTREAMS_MAX} external IdPs");
             return Err(Mismatch::because(says));
         }
         let mut all: Vec<Upstream> = Vec::new();
@@ -414,12 +428,13 @@ impl Value for Upstreams {
                 .map_err(|(key, says)| wrong(format!("{key}: {says}")))?;
             let is_same = |other: &Upstream| other.name.eq_ignore_ascii_case(&one.name);
             if all.iter().any(is_same) {
-                let says = "name: is used twice; give each provider its own name";
+                let says = "name: is used twice; give each IdP its own name";
                 return Err(wrong(says.to_owned()));
             }
             if let Some(other) = all.iter().find(|other| one.shares_names_with(other)) {
                 return Err(wrong(format!(
-                    "could give somebody the same name as {:?} does; give each its own prefix or domains",
+                    "could produce the same user names as {:?}; give each IdP its own prefix or \
+                     domains",
                     other.name
                 )));
             }

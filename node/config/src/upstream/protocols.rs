@@ -163,7 +163,7 @@ pub fn is_protected(url: &str) -> bool {
 }
 
 fn address(key: &'static str, url: &str) -> Result<(), Mistake> {
-    let says = || format!("{url:?} is no address that begins with https://");
+    let says = || format!("{url:?} is not an https:// URL");
     is_protected(url).then_some(()).ok_or_else(|| (key, says()))
 }
 
@@ -222,7 +222,7 @@ impl Oidc {
             .try_for_each(|url| address("oidc.discovery_url", url))?;
         ensure(!self.client_id.is_empty(), "oidc.client_id", "is empty")?;
         let has_openid = self.scope.split(' ').any(|one| one == "openid");
-        let says = "must contain openid, with blanks between its words";
+        let says = "must contain openid, with spaces between the scopes";
         ensure(has_openid, "oidc.scope", says)?;
         let mut names = self.parameters.keys();
         match names.find(|name| OWN_PARAMETERS.contains(&name.as_str())) {
@@ -241,7 +241,7 @@ impl Saml {
 
     fn check(&self) -> Result<(), Mistake> {
         let has_one = self.metadata_url.is_some() != self.metadata_file.is_some();
-        let says = "give either this key or saml.metadata_file";
+        let says = "set either this or saml.metadata_file";
         ensure(has_one, "saml.metadata_url", says)?;
         if let Some(url) = &self.metadata_url {
             let url = url.replace("{0}", "0");
@@ -252,7 +252,7 @@ impl Saml {
         }
         if let Some(url) = &self.discovery_url {
             address("saml.discovery_url", url)?;
-            let says = "is for one provider, and saml.discovery_url for many: remove one of them";
+            let says = "is for one IdP, and saml.discovery_url for many: remove one of them";
             ensure(self.provider.is_none(), "saml.provider", says)?;
             let is_signed = self.signer_file.is_some() || self.metadata_file.is_some();
             let says = "must name the certificate with which the federation signs its metadata";

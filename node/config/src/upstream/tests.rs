@@ -22,10 +22,10 @@ fn nothing_about_who_somebody_is_has_a_default() {
         ("account = 'none'; prefix = 'a:'", "`user`"),
         ("user = 'sub'", "`account`"),
         ("user = 'sub'; account = 'required'", "user_pattern: must"),
-        ("user = 'sub'; account = 'none'", "prefix: people"),
+        ("user = 'sub'; account = 'none'", "prefix: users"),
         (
             "user = 'upn'; account = 'none'; domains = ['a.edu']; user_pattern = '(.+)@.*'",
-            "prefix: people",
+            "prefix: users",
         ),
         (
             "user = 'Email'; account = 'required'; user_pattern = '.+'",
@@ -33,11 +33,11 @@ fn nothing_about_who_somebody_is_has_a_default() {
         ),
         (
             "user = 'sub'; account = 'required'; user_pattern = 'a)|(b'",
-            "is no pattern",
+            "not a valid regular expression",
         ),
         (
             "user = 'sub'; account = 'required'; user_pattern = '(a)(b)'",
-            "several groups",
+            "several capture groups",
         ),
     ] {
         let found = read(&[(OIDC, keys)]).unwrap_err();
@@ -64,7 +64,7 @@ fn two_providers_never_give_one_name() {
         ("domains = ['a.edu']", "domains = ['b.edu', 'A.edu']"),
     ] {
         let found = read(&[(OIDC, &none(first)), (OIDC, &none(second))]).unwrap_err();
-        assert!(found.contains("the same name as \"p0\""), "{found}");
+        assert!(found.contains("the same user names as \"p0\""), "{found}");
     }
     let all = read(&[
         (OIDC, &none("prefix = ''")),

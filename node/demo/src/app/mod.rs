@@ -77,14 +77,14 @@ const IDENTITIES: [Identity; 4] = [
     Identity {
         name: "laboratory",
         title: "Laboratory",
-        tagline: "the third application, which speaks SAML",
+        tagline: "the SAML application",
         has_secret: false,
         icon: include_str!("../../app/laboratory.svg"),
     },
     Identity {
         name: "observatory",
         title: "Observatory",
-        tagline: "the fourth application, which speaks OpenID Connect",
+        tagline: "the OIDC application",
         has_secret: false,
         icon: include_str!("../../app/observatory.svg"),
     },

@@ -177,7 +177,7 @@ impl Client {
         // Otherwise another provider could answer for this one.
         match url.strip_suffix("/.well-known/openid-configuration") {
             Some(issuer) if issuer == provider.issuer => Ok(provider),
-            _ => Err(refused("the issuer has another name than its address")),
+            _ => Err(refused("the issuer does not match its URL")),
         }
     }
 
@@ -212,10 +212,10 @@ impl Client {
         asked: Option<PendingSignIn>,
     ) -> Result<Member, SignInFailure> {
         let asked = asked.filter(|asked| came.state.as_ref() == Some(&asked.state));
-        let asked = asked.ok_or_else(|| refused("this browser has not asked for it"))?;
+        let asked = asked.ok_or_else(|| refused("this browser did not request it"))?;
         let provider = self.provider().await?;
         if came.iss.as_ref() != Some(&provider.issuer) {
-            return Err(refused("it is from another provider"));
+            return Err(refused("it is from another IdP"));
         }
         let code = match (&came.code, &came.error) {
             (Some(code), None) => code,
@@ -277,12 +277,12 @@ impl Client {
         if text("at_hash")?.is_some_and(|hash| hash != at_hash(&tokens.access_token)) {
             return Err(refused("the two tokens do not belong together"));
         }
-        let subject = text("sub")?.ok_or_else(|| refused("the token names nobody"))?;
+        let subject = text("sub")?.ok_or_else(|| refused("the token has no subject"))?;
         let access = Some(tokens.access_token.as_str());
         let userinfo: Map<String, Value> =
             self.ask(&provider.userinfo_endpoint, access, None).await?;
         if userinfo.get("sub").and_then(Value::as_str) != Some(subject) {
-            return Err(refused("userinfo is about somebody else"));
+            return Err(refused("userinfo is for another user"));
         }
         let name = userinfo.get("name").and_then(Value::as_str);
         Ok(Member {
@@ -308,7 +308,7 @@ impl Client {
         tokens.refresh_token = tokens.refresh_token.or(Some(token.to_owned()));
         let renewed = self.learn(&provider, tokens, None).await?;
         if renewed.subject != member.subject {
-            return Err(refused("the tokens are about somebody else"));
+            return Err(refused("the tokens are for another user"));
         }
         Ok(Member {
             refreshed: member.refreshed + 1,

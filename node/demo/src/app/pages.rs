@@ -84,9 +84,9 @@ impl Pages {
     /// The page after signing out by SAML or OpenID Connect.
     pub(super) fn signed_out(&self, app: &Identity, others: &[Link], is_all: bool) -> Response {
         let text = if is_all {
-            "Castor has ended your session, and tells the other applications."
+            "Castor has ended your session and is notifying the other applications."
         } else {
-            "Some nodes of Castor do not know it yet. Close the browser to be sure."
+            "Some Castor nodes have not received the logout yet. Close the browser to be sure."
         };
         self.render(
             StatusCode::OK,
@@ -105,21 +105,21 @@ impl Pages {
         let (status, heading, text) = match refused {
             SignInFailure::Code(code) => (
                 StatusCode::FORBIDDEN,
-                "This ticket does not open the door",
+                "This ticket is not valid",
                 format!(
-                    "Castor refused it ({code}). A ticket works once and for ten seconds; \
-                     a page loaded again brings a used one."
+                    "Castor refused it ({code}). A ticket is valid once, for ten seconds. \
+                     Reloading the page sends a used ticket."
                 ),
             ),
             SignInFailure::Message(why) => (
                 StatusCode::FORBIDDEN,
-                "This message does not count",
+                "This response is not valid",
                 format!("The application refused it: {why}."),
             ),
             SignInFailure::NoAnswer(why) => (
                 StatusCode::BAD_GATEWAY,
-                "Castor cannot be asked right now",
-                format!("There was no usable answer: {why}."),
+                "Castor is not available",
+                format!("There was no usable response: {why}."),
             ),
         };
         self.render(
@@ -137,7 +137,7 @@ impl Pages {
         {
             Ok(page) => (status, Html(page)).into_response(),
             Err(error) => {
-                tracing::error!(%error, page = name, "a page of the demo could not be made");
+                tracing::error!(%error, page = name, "cannot render a demo page");
                 StatusCode::INTERNAL_SERVER_ERROR.into_response()
             }
         }

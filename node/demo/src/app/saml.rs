@@ -310,7 +310,7 @@ impl Partner {
 
 fn by_redirect(endpoints: &[Endpoint]) -> Result<&Endpoint, SignInFailure> {
     let found = endpoints.iter().find(|one| one.binding == REDIRECT);
-    found.ok_or_else(|| refused("Castor's metadata has no address for HTTP-Redirect"))
+    found.ok_or_else(|| refused("Castor's metadata has no endpoint for HTTP-Redirect"))
 }
 
 async fn home(State(partner): App, headers: HeaderMap) -> Response {

@@ -27,10 +27,7 @@ pub(in super::super) async fn learn(
     let mut person = Person::new(fetch);
     let answer = person.sign_in(&format!("{front}/login"), user).await?;
     if !person.is_signed_in() {
-        bail!(
-            "the sign-in was answered {} without a cookie",
-            answer.status
-        );
+        bail!("the login returned {} without a cookie", answer.status);
     }
     let mut tags = BTreeMap::new();
     for (name, url) in nodes {

@@ -171,7 +171,7 @@ async fn a_person_is_sent_to_the_front_door_and_let_in_with_a_ticket() {
         "by <strong>node1</strong>",
         "by <strong>node2</strong>",
         "ST-1-*****ag2",
-        "You have just signed in",
+        "You have just logged in",
         "<td>a, b</td>",
         &format!("http://127.0.0.1:{}/", stage.other),
     ] {

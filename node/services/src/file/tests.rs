@@ -52,7 +52,7 @@ fn what_is_not_text_or_too_large_is_refused() {
     std::os::unix::fs::symlink(dir.path(), dir.path().join("d.json")).unwrap();
     let problems = load(dir.path()).unwrap().problems;
     let error = LoadError { problems }.to_string();
-    assert!(error.contains("a.json: it begins as UTF-16"), "{error}");
+    assert!(error.contains("a.json: it is truncated or"), "{error}");
     assert!(
         error.contains("b.json: line 1: the file is larger"),
         "{error}"
@@ -81,7 +81,7 @@ fn what_only_several_definitions_show() {
     assert!(told.contains(&format!("App-1.json: {first}")), "{told}");
     assert!(told.contains(&format!("App-7.json: {first}")), "{told}");
     assert!(
-        told.contains("App-7.json: the file name ends in another number"),
+        told.contains("App-7.json: the number in the file name differs"),
         "{told}"
     );
     assert!(!told.contains("App-2.json"), "{told}");

@@ -75,7 +75,7 @@ on 10.0.0.1 'sed -i /nonsense/d /etc/castor/castor.toml'
 bin/castor pki init --cluster other --dir "$work/other" >"$work/said"
 on 10.0.0.1 'cp cas1/pki/ca.pem ours; cat >cas1/pki/ca.pem' <"$work/other/ca.pem"
 if on 10.0.0.1 cas1/install >"$work/said" 2>&1; then echo "another authority was taken"; exit 1; fi
-grep -q 'of another authority' "$work/said"
+grep -q 'with another CA' "$work/said"
 on 10.0.0.1 'mv ours cas1/pki/ca.pem'
 # It keeps what somebody changed on the host, and says so.
 on 10.0.0.1 'echo "# mine" >>/etc/castor/users.toml'
@@ -120,7 +120,7 @@ echo 'cas4 = "10.0.0.4"' >>cluster.toml
 on 10.0.0.1 'castor setup export' | bin/castor setup write cluster.toml --from - >"$work/said"
 on 10.0.0.4 'ip route add blackhole 10.0.0.0/30'
 if on 10.0.0.4 'tar -xf - && cas4/install' <cluster/cas4.tar >"$work/said" 2>&1; then echo "a lone node was installed"; exit 1; fi
-grep -q 'has met no other node' "$work/said"
+grep -q 'cannot reach any other node' "$work/said"
 on 10.0.0.4 'systemctl stop castor && ip route del blackhole 10.0.0.0/30'
 run cluster.md
 within 20 "a cluster without cas3" on 10.0.0.4 'castor status'

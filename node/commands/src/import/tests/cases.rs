@@ -6,13 +6,13 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.sso.services.allow-missing-service-parameter=true",
         "default anyway",
         false,
-        "without an application",
+        "without a service",
     ),
     (
         "cas.sso.services.required-service-pattern=^https://.*",
         "not supported",
         true,
-        "definitions",
+        "definition",
     ),
     (
         "cas.audit.engine.enabled=true",
@@ -90,7 +90,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.pm.enabled=false",
         "default anyway",
         false,
-        "forgotten password",
+        "no password reset",
     ),
     ("server.port=0", "not supported", false, "not a fixed port"),
     (
@@ -188,13 +188,13 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.ticket.st.number-of-uses=1",
         "default anyway",
         false,
-        "once",
+        "single-use",
     ),
     (
         "cas.ticket.st.number-of-uses=2",
         "not supported",
         true,
-        "once",
+        "single-use",
     ),
     (
         "cas.ticket.pt.time-to-kill-in-seconds=PT20S",
@@ -224,19 +224,19 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.ticket.registry.mongo.client-uri=mongodb://u:s3cret@h/",
         "default anyway",
         false,
-        "every node",
+        "replicated ticket registry",
     ),
     (
         "cas.tgc.crypto.encryption.key=s3cret",
         "default anyway",
         false,
-        "sealed",
+        "always encrypted",
     ),
     (
         "cas.webflow.crypto.signing.key=s3cret",
         "default anyway",
         false,
-        "sealed",
+        "always encrypted",
     ),
     (
         "cas.tgc.same-site-policy=Lax",
@@ -375,7 +375,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.ldap[0].base-dn={cas-cipher}abc",
         "not supported",
         true,
-        "write the plain value in its place, and import the file again",
+        "replace it with the plain value, and import the file again",
     ),
     (
         "cas.authn.throttle.failure.threshold=3",
@@ -417,13 +417,13 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.throttle.failure.range-seconds=30",
         "mapped",
         false,
-        "authn.throttle.max_delay = \"1m\"; 30 s there, and 1m is the shortest here",
+        "authn.throttle.max_delay = \"1m\"; Apereo CAS has 30 s, but Castor's minimum is 1m",
     ),
     (
         "cas.authn.throttle.core.username-parameter=username",
         "default anyway",
         false,
-        "user and address",
+        "user and IP address",
     ),
     (
         "cas.authn.throttle.bucket4j.bandwidth[0].capacity=10",
@@ -447,7 +447,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.mfa.duo[0].duo-secret-key=s3cret",
         "not supported",
         true,
-        "Duo is not taken over",
+        "Duo is not imported",
     ),
     (
         "cas.authn.mfa.triggers.global.global-provider-id=mfa-gauth,mfa-webauthn",
@@ -561,7 +561,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.interrupt.json.location=file:/etc/cas/interrupt.json",
         "not supported",
         true,
-        "no such step",
+        "no interrupt",
     ),
     (
         "spring.config.import=file:/etc/cas/more.properties",
@@ -591,7 +591,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.view.default-redirect-url=https://a.example.org/",
         "not supported",
         false,
-        "no redirect",
+        "does not redirect",
     ),
     (
         "cas.view.cas1.attribute-renderer-type=VALUES_PER_LINE",
@@ -603,7 +603,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.view.authorized-services-on-successful-login=true",
         "not supported",
         false,
-        "lists none",
+        "lists no services",
     ),
     (
         "cas.theme.default-theme-name=x",
@@ -623,7 +623,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.attributeRepository.defaultAttributesToRelease=uid, cn,mail",
         "not supported",
         true,
-        "uid, cn, mail there: add that to the attributeReleasePolicy of each",
+        "uid, cn, mail to every service: add that to the attributeReleasePolicy of each",
     ),
     (
         "cas.authn.attribute-repository.core.default-attributes-to-release[0]=uid",
@@ -641,7 +641,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "spring.config.activate.on-profile=test",
         "not supported",
         true,
-        "that profile only",
+        "only to that profile",
     ),
     // CAS 3 and 4.
     (
@@ -692,7 +692,12 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         true,
         "LDAP",
     ),
-    ("tgc.signing.key=s3cret", "default anyway", false, "sealed"),
+    (
+        "tgc.signing.key=s3cret",
+        "default anyway",
+        false,
+        "always encrypted",
+    ),
     ("host.name=cas1", "not supported", false, "node.name"),
     (
         "cas.throttle.failure.range.seconds=60",

@@ -45,7 +45,7 @@ fn the_first_duo_moves_over_and_its_secret_does_not() {
     assert_eq!(verdict(row(&import, "global-provider-id")), "mapped");
     for (field, says) in [
         ("duoSecretKey", "/etc/castor/duo-secret"),
-        ("application-key", "old frame"),
+        ("application-key", "iframe prompt"),
         ("[1].duo-api-host", "only one Duo"),
     ] {
         let row = row(&import, field);
@@ -74,6 +74,6 @@ fn a_node_keeps_its_own_duo_whole() {
 fn without_a_whole_duo_everybody_still_needs_a_factor() {
     let (import, factors) = with("cas.authn.mfa.duo[0].duo-integration-key=${DUO_KEY}\n");
     assert_eq!(factors, toml::toml! { demanded_of = ["*"] }.into());
-    assert!(row(&import, "api-host").note.contains("not taken over"));
+    assert!(row(&import, "api-host").note.contains("not imported"));
     assert_eq!(verdict(row(&import, "global-provider-id")), "to check");
 }

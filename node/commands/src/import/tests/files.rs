@@ -192,7 +192,7 @@ fn the_exit_code_says_whether_something_must_be_looked_at() {
         panic!("{failed:?}");
     };
     assert!(
-        error.to_string().starts_with("1 decision is yours"),
+        error.to_string().starts_with("1 item needs your attention"),
         "{error}"
     );
     // The supported properties are there in any case.
@@ -204,11 +204,11 @@ fn the_exit_code_says_whether_something_must_be_looked_at() {
     for (wrong, text, says) in [
         ("cas.yml", "cas.server.name=https://a\n", "is YAML; line 1"),
         ("alias", "cas:\n  server: *all\n", "is YAML; line 2"),
-        ("at", "@@\n", "has no property"),
+        ("at", "@@\n", "contains no properties"),
         (
             "log4j",
             "rootLogger.level=info\n",
-            "no property of Apereo CAS",
+            "no Apereo CAS properties",
         ),
         (
             "codepage",
@@ -319,5 +319,5 @@ fn what_is_known_of_people_elsewhere_moves_over() {
         .find(|o| o.name.ends_with("jdbc[2].url"));
     assert!(oracle.unwrap().note.contains("only PostgreSQL"));
     let sign_in = import.outcomes.last().unwrap();
-    assert!(sign_in.matters() && sign_in.note.contains("against a database"));
+    assert!(sign_in.matters() && sign_in.note.contains("database authentication"));
 }

@@ -313,24 +313,24 @@ fn what_is_unsafe_or_unknown_keeps_the_provider_out() {
     let core = |line| format!("{}cas.authn.pac4j.core.{line}\n", generic(""));
     let address = "name-id-policy-format=urn:oasis:names:tc:SAML:1.1:nameid-format:emailAddress";
     for (text, why) in [
-        (generic("principal-attribute-id=email"), "without domains"),
-        (core("principal-id-attribute=email"), "without domains"),
+        (generic("principal-attribute-id=email"), "requires domains"),
+        (core("principal-id-attribute=email"), "requires domains"),
         (
             generic("principal-id-attribute=uid mapped-claims=email->uid"),
-            "without domains",
+            "requires domains",
         ),
-        (saml(address), "without domains"),
+        (saml(address), "requires domains"),
         (azure("tenant=organizations"), "all tenants"),
         (azure(""), "all tenants"),
         (
             discovery("https://login.microsoftonline.com/common/v2.0"),
             "all tenants",
         ),
-        (azure("tenant=example.onmicrosoft.com"), "tenant's id"),
+        (azure("tenant=example.onmicrosoft.com"), "tenant ID"),
         (discovery("http://id.example.edu"), "plain http is refused"),
         (
             discovery("https://ada:s3cret@id.example.edu"),
-            "password in the address",
+            "password in the URL",
         ),
         (
             lines("cas[0]", "login-url=http://cas.other.edu/login"),

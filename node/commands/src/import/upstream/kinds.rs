@@ -35,7 +35,8 @@ pub(super) const OF_OTHERS: Rules = &[(
     &["withstate"],
     Rule::Only(
         &["true"],
-        "is refused: without a state, a link can sign somebody in as the attacker. Castor always sends one",
+        "is refused: without the state parameter, a link can log a user in as the attacker. \
+         Castor always sends it",
     ),
 )];
 
@@ -90,16 +91,17 @@ impl Kind {
     pub(super) fn why_not(self) -> Option<&'static str> {
         match self {
             Self::OAuth | Self::Social => Some(
-                "Castor speaks plain OAuth 2 with GitHub only. If the provider has OpenID Connect, write a table \
-                 [[authn.upstream]] with oidc.issuer; if not, put a broker such as Keycloak in between",
+                "Castor supports plain OAuth 2 only with GitHub. If the IdP supports OIDC, add a \
+                 table [[authn.upstream]] with oidc.issuer; otherwise use a broker such as \
+                 Keycloak",
             ),
             Self::Apple => Some(
-                "Castor does not make the signed secret that Apple demands: put a broker such as Keycloak in between, and \
-                 write a table [[authn.upstream]] for that",
+                "Castor cannot create the signed client secret that Apple requires: use a broker \
+                 such as Keycloak, and add a table [[authn.upstream]] for it",
             ),
             Self::OldOidc => Some(
-                "is a name of an older version: write generic, azure, google or keycloak after oidc[n], and import the \
-                 file again",
+                "is from an older Apereo CAS version: write generic, azure, google or keycloak \
+                 after oidc[n], and import the file again",
             ),
             _ => None,
         }
@@ -158,11 +160,11 @@ pub(super) fn used(
         // A field that is not there may be in the file of a profile, but an empty one is meant.
         let needed = ["id", "loginurl", "keystorepath"];
         let why = if group.is_off("enabled") {
-            "the provider is switched off"
+            "the IdP is disabled"
         } else if needed.iter().any(|field| group.peek(field) == Some("")) {
-            "Apereo CAS does not use this provider, because its id, login-url or keystore-path is empty"
+            "Apereo CAS does not use this IdP, because its id, login-url or keystore-path is empty"
         } else if used.iter().any(comes_first) {
-            "Apereo CAS uses another kind of provider with this number"
+            "Apereo CAS uses another type of IdP with this index"
         } else {
             used.push((kind, number, group));
             continue;

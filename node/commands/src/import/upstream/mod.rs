@@ -29,23 +29,27 @@ const BEGINS: &str = "cas.authn.pac4j.";
 /// The largest difference between clocks that Castor allows.
 const SKEW_MAX_MS: u64 = 300_000;
 
-const NO_COUNTERPART: &str = "has no counterpart: see docs/operating/upstream.md";
-const ATTRIBUTES: &str = "Apereo CAS takes all attributes from a provider, and Castor only those in attributes. Run `castor \
-    accounts test --upstream NAME`, and add those that applications need and no account here has";
+const NO_COUNTERPART: &str = "has no equivalent: see docs/operating/upstream.md";
+const ATTRIBUTES: &str = "Apereo CAS accepts all attributes from an IdP, but Castor only those listed in `attributes`. \
+     Run `castor accounts test --upstream NAME`, and add those that services need and local \
+     accounts lack";
 
 const OF_ALL: Rules = &[
-    (&["enabled"], Rule::Anyway("a table is always in force")),
+    (
+        &["enabled"],
+        Rule::Anyway("a configured IdP is always enabled"),
+    ),
     (
         &["cssclass"],
-        Rule::Dropped("set logo for a picture beside the title"),
+        Rule::Dropped("set logo to show an image beside the title"),
     ),
     (
         &["autoredirect"],
-        Rule::Anyway("people are not sent there at once"),
+        Rule::Anyway("users are not redirected to the IdP automatically"),
     ),
     (
         &["principalattributeid", "principalidattribute"],
-        Rule::Anyway("another property names the person"),
+        Rule::Anyway("another property determines the user name"),
     ),
 ];
 
@@ -207,13 +211,15 @@ impl Provider {
         // Not `user_info`: the password may contain a character that ends the authority.
         let host = Url::parse(&url).and_then(|url| url.without_scheme().split('/').next());
         if host.is_some_and(|host| host.contains('@')) {
-            let why = "has a user name or password in the address, which Castor does not send: name an address without";
+            let why = "has a user name or password in the URL, which Castor does not send: remove them \
+                 from the URL";
             self.group.refuse(field, why);
             return None;
         }
         if url.starts_with("http://") && !is_protected(&url) {
             self.questions.push(format!(
-                "plain http is refused for {:?}, because anybody on the way could sign in as anybody: name an address with https",
+                "plain http is refused for {:?}, because an attacker on the network could log in \
+                 as any user: use an https URL",
                 self.name
             ));
         }
@@ -242,7 +248,7 @@ impl Provider {
             Some(url) => self.read_return(&format!("{}/login", url.trim_end_matches('/'))),
             None => {
                 self.read_return("PUBLIC-URL/login");
-                self.lacks("set http.public_url, to which people return");
+                self.lacks("set http.public_url, to which the IdP redirects users");
             }
         }
     }
@@ -269,15 +275,16 @@ impl Provider {
             false => ("query", query(login)),
         };
         self.set("return_by", by, &FIELDS);
-        let register = format!("register {now} as the return address at the provider");
+        let register = format!("register {now} as the callback URL at the IdP");
         if !self.group.has("clientname") {
             self.questions.push(format!(
-                "without client-name, Apereo CAS makes up a name, since version 6 a new one at each start. Here it is {:?}: {register}",
+                "without client-name, Apereo CAS generates a name, since version 6 a new one at \
+                 each start. Castor uses {:?}: {register}",
                 self.name
             ));
         } else if before != now {
             for field in FIELDS {
-                let why = format!("Castor does not serve this return address: {register}");
+                let why = format!("Castor does not serve this callback URL: {register}");
                 self.group.refuse(field, why);
             }
         }
@@ -294,7 +301,7 @@ impl Provider {
         };
         self.set("clock_skew", values::period(ms.min(SKEW_MAX_MS)), &[field]);
         if ms > SKEW_MAX_MS {
-            let why = "clock_skew = \"5m\", which is the most: check that both clocks are right";
+            let why = "clock_skew = \"5m\", the maximum: check that both clocks are right";
             self.check(field, why);
         }
     }
@@ -340,7 +347,8 @@ impl Provider {
         let version = if protocol.starts_with("CAS20") { 2 } else { 3 };
         self.set("cas.version", version, &["protocol"]);
         if version == 3 && !protocol.starts_with("CAS30") {
-            let why = "cas.version = 3, because Castor speaks CAS 2 and 3 with a provider: set 2 if it has no /p3/serviceValidate";
+            let why = "cas.version = 3, because Castor supports only CAS 2 and 3 with an external IdP: \
+                 set 2 if it has no /p3/serviceValidate";
             self.check("protocol", why);
         }
     }
@@ -357,7 +365,7 @@ impl Provider {
         } else {
             let (name, why) = (&self.name, self.group.lacks.join("; "));
             let says = format!(
-                "{name:?} is in castor.toml as a comment: {why}{}",
+                "{name:?} is commented out in castor.toml: {why}{}",
                 self.offer
             );
             self.group.withdraw(&says);

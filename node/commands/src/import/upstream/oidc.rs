@@ -16,14 +16,16 @@ const RULES: Rules = &[
         &["allowunsignedidtokens"],
         Rule::Only(
             OFF,
-            "is refused: nothing shows who has written a token without a signature. Let the provider sign with RS256 or ES256",
+            "is refused: an unsigned token can be forged. Configure the IdP to sign with RS256 or \
+             ES256",
         ),
     ),
     (
         &["responsetype"],
         Rule::Only(
             &["code"],
-            "is refused: tokens that pass through the browser can be stolen. Castor uses the code flow: allow that at the provider",
+            "is refused: tokens that pass through the browser can be stolen. Castor uses the \
+             authorization code flow: allow it at the IdP",
         ),
     ),
     (
@@ -32,47 +34,49 @@ const RULES: Rules = &[
     ),
     (
         &["responsemode"],
-        Rule::Anyway("has no effect: Castor chooses how the code returns"),
+        Rule::Anyway("has no effect: Castor chooses the response mode"),
     ),
     (
         &["preferredjwsalgorithm"],
         Rule::Only(
             &["rs256", "es256"],
-            "Castor takes id tokens that are signed with RS256 or ES256: choose one of them at the provider",
+            "Castor accepts ID tokens signed with RS256 or ES256: choose one of them at the IdP",
         ),
     ),
     (
         &["clientauthenticationmethod"],
         Rule::Only(
             &["client_secret_basic", "client_secret_post"],
-            "Castor sends its secret: allow client_secret_basic or client_secret_post at the provider",
+            "Castor authenticates with a client secret: allow client_secret_basic or \
+             client_secret_post at the IdP",
         ),
     ),
     (
         &["supportedclientauthenticationmethods"],
-        Rule::Anyway("Castor sends its secret"),
+        Rule::Anyway("Castor authenticates with a client secret"),
     ),
     (
         &["includeaccesstokenclaims"],
         Rule::Only(
             OFF,
-            "Castor reads no claims from access tokens: let the provider put them into the id token or userinfo",
+            "Castor reads no claims from access tokens: configure the IdP to put them into the ID \
+             token or userinfo",
         ),
     ),
     (
         &["expiresessionwithtoken"],
         Rule::Only(
             OFF,
-            "a session does not end with the provider's token: see tickets.tgt.max_life",
+            "a session does not end when the IdP's token expires: see tickets.tgt.max_life",
         ),
     ),
     (
         &["tokenexpirationadvance"],
-        Rule::Anyway("Castor needs the tokens only during the sign-in"),
+        Rule::Anyway("Castor needs the tokens only during login"),
     ),
     (
         &["connecttimeout", "readtimeout"],
-        Rule::Anyway("Castor has its own time limit for providers"),
+        Rule::Anyway("Castor uses its own timeout for external IdPs"),
     ),
     (
         &["validatelogouttoken"],
@@ -80,7 +84,7 @@ const RULES: Rules = &[
     ),
     (
         &["logouturl"],
-        Rule::Dropped("Castor signs people out at the address in the discovery document"),
+        Rule::Dropped("Castor uses the logout URL in the discovery document"),
     ),
     (
         &["discoveryuri", "realm", "baseuri"],
@@ -90,7 +94,7 @@ const RULES: Rules = &[
 
 const OF_GITHUB: Rules = &[(
     &["scope"],
-    Rule::Dropped("Castor asks GitHub only for the profile and the mail address"),
+    Rule::Dropped("Castor asks GitHub only for the profile and the email address"),
 )];
 
 impl Provider {
@@ -118,7 +122,7 @@ impl Provider {
             let why = format!("write this secret, in plain text, into {file}");
             self.group.refuse("secret", why);
         } else {
-            let why = format!("Castor needs a secret from the provider: write it into {file}");
+            let why = format!("Castor needs a client secret from the IdP: write it into {file}");
             self.questions.push(why);
         }
     }
@@ -172,7 +176,7 @@ impl Provider {
                 }
                 self.set("oidc.issuer", issuer, &["discoveryuri"]);
                 if issuer == url {
-                    self.lacks("write the provider's issuer into oidc.issuer: its discovery document names it");
+                    self.lacks("set oidc.issuer to the issuer in the IdP's discovery document");
                 }
             }
         }
@@ -189,11 +193,14 @@ impl Provider {
         self.set("oidc.issuer", &*issuer, &[field]);
         if ["common", "organizations", "consumers"].contains(&&*tenant.to_ascii_lowercase()) {
             self.lacks(
-                "an issuer for all tenants is refused, because anybody can make a tenant and name its people: write your \
-                 tenant's id into oidc.issuer, or `organizations` and the ids of several into oidc.tenants",
+                "an issuer for all tenants is refused, because anyone can create a tenant with \
+                 any user names: put your tenant ID into oidc.issuer, or use `organizations` and \
+                 list the tenant IDs in oidc.tenants",
             );
         } else if !is_id {
-            self.lacks("write the tenant's id into oidc.issuer: tokens do not have its domain");
+            self.lacks(
+                "put the tenant ID into oidc.issuer: tokens do not contain the tenant's domain",
+            );
         } else if !was_v2 {
             self.check(field, format!(
                 "oidc.issuer = {issuer:?}. If Apereo CAS used version 1.0 of Entra ID, as CAS 6 does, some claims such as upn \
@@ -225,7 +232,8 @@ impl Provider {
                 continue;
             };
             if ["secret", "password"].iter().any(|it| field.contains(it)) {
-                let why = "is left out, because browsers see all parameters: if it is no secret, add it to oidc.parameters";
+                let why = "is skipped, because parameters are visible in the browser: if it is not a \
+                     secret, add it to oidc.parameters";
                 self.group.refuse(&field, why);
                 continue;
             }
@@ -238,7 +246,7 @@ impl Provider {
                     // Without max_age, an old sign-in at the provider counts.
                     let security = field.contains("maxage");
                     let verdict = Verdict::NotSupported { security };
-                    self.group.say(&field, verdict, format!("left out: {why}"));
+                    self.group.say(&field, verdict, format!("skipped: {why}"));
                 }
                 None => {
                     all.extend(one.clone());

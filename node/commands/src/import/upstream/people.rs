@@ -83,13 +83,13 @@ impl Naming {
         };
         if is_typed {
             let verdict = Verdict::Mapped(vec![(KEY, prefix.clone().into())]);
-            let note = "prefix has the type of the provider";
+            let note = "prefix contains the type of the IdP";
             self.core.say(TYPED, verdict, note);
         }
         if is_mail {
             provider.lacks(
-                "a mail address as user is refused without domains, because people can often choose theirs: set domains to \
-                 those in which this provider alone assigns addresses",
+                "an email address as user name requires domains, because users can often choose \
+                 their address: set domains to those in which only this IdP assigns addresses",
             );
             let lines = ["Your domains:", "  domains = [\"example.edu\"]"];
             provider.choices.extend(lines.map(str::to_owned));
@@ -135,7 +135,8 @@ impl Naming {
         };
         let verdict = Verdict::Mapped(vec![(KEY, theirs.clone().into())]);
         let note = format!(
-            "user = {theirs:?}; without it nobody signs in, where Apereo CAS takes the provider's id"
+            "user = {theirs:?}; users without this attribute cannot log in, whereas Apereo CAS \
+             falls back to the IdP's user id"
         );
         group.say(field, verdict, note);
         let format = provider.group.peek("nameidpolicyformat");
@@ -145,7 +146,10 @@ impl Naming {
 
     /// Puts the results for the properties of all providers into `outcomes`.
     pub(super) fn report(self, outcomes: &mut [Outcome]) {
-        let otherwise = (Verdict::Anyway, "it changes no provider's user names");
+        let otherwise = (
+            Verdict::Anyway,
+            "it does not affect the user names of any IdP",
+        );
         self.core.report(otherwise, outcomes);
     }
 }
@@ -157,17 +161,17 @@ fn offer(provider: &mut Provider, prefix: Option<&str>) {
     let none = |prefix: &str| vec![NONE.to_owned(), format!("prefix = {}", Value::from(prefix))];
     let required = ["account = \"required\"", "user_pattern = '.+'"].map(str::to_owned);
     let mut choices = vec![(
-        "They have accounts here, and it may name all that match",
+        "They have local accounts, and the IdP may log in to any that match",
         required.to_vec(),
     )];
     match prefix {
-        None => choices.push(("They have none", vec![NONE.to_owned()])),
+        None => choices.push(("They have no local accounts", vec![NONE.to_owned()])),
         Some(prefix) => choices.extend([
             (
-                "They have none, and keep their names (one provider only)",
+                "They have no local accounts, and keep their names (one IdP only)",
                 none(prefix),
             ),
-            ("They have none, and get new names", none(&own)),
+            ("They have no local accounts, and get new names", none(&own)),
         ]),
     }
     provider.choices.push("Choose one.".to_owned());
@@ -179,7 +183,7 @@ fn offer(provider: &mut Provider, prefix: Option<&str>) {
         let lines = lines.iter().map(|line| format!("  {line}"));
         provider.choices.extend(lines);
     }
-    provider.lacks("say who its people are");
+    provider.lacks("choose how its users map to accounts");
 }
 
 /// The table with rules for names that are right in any case, so that Castor finds its other mistakes.

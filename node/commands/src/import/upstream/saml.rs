@@ -16,8 +16,8 @@ const RULES: Rules = &[
         &["allsignaturevalidationdisabled"],
         Rule::Only(
             OFF,
-            "is refused: anybody could write an answer and sign in as anybody. Castor always checks the signature: let the \
-             provider sign, with a key that is in its metadata",
+            "is refused: anyone could forge a response and log in as any user. Castor always \
+             verifies the signature: configure the IdP to sign with a key from its metadata",
         ),
     ),
     (
@@ -26,21 +26,21 @@ const RULES: Rules = &[
     ),
     (
         &["keystorepassword", "privatekeypassword", "keystorealias"],
-        Rule::Anyway("only the commands that make the PEM file need it"),
+        Rule::Anyway("only needed by the commands that create the PEM file"),
     ),
     (
         &["forceauth"],
         Rule::Only(
             OFF,
-            "Castor demands a fresh sign-in at the provider only where an application does: set ssoEnabled to false in the \
-             accessStrategy of those that need one",
+            "Castor sends ForceAuthn only when a service requires a new login: set ssoEnabled to \
+             false in the accessStrategy of those services",
         ),
     ),
     (
         &["passive"],
         Rule::Only(
             OFF,
-            "the provider may always show its pages: there is no setting against that",
+            "passive login is not supported: the IdP may always show its pages",
         ),
     ),
     (
@@ -51,33 +51,36 @@ const RULES: Rules = &[
                 "urn:oasis:names:tc:saml:2.0:ac:classes:password",
                 "urn:oasis:names:tc:saml:2.0:ac:classes:unspecified",
             ],
-            "Castor asks for a context only where a second factor is demanded: write it into factors of this table, and set \
-             factors.demanded_of",
+            "Castor requests an authentication context only when MFA is required: add it to \
+             `factors` in this table, and set factors.demanded_of",
         ),
     ),
     (
         &["authncontextcomparisontype"],
-        Rule::Anyway("only the contexts in factors count"),
+        Rule::Anyway("only the authentication contexts in `factors` apply"),
     ),
     (
         &["serviceprovidermetadatapath", "metadata.serviceprovider"],
-        Rule::Anyway("Castor makes its metadata itself, and serves it at /sp/NAME/metadata"),
+        Rule::Anyway("Castor generates its SP metadata, and serves it at /sp/NAME/metadata"),
     ),
     (
         &["messagestorefactory"],
-        Rule::Anyway("an answer always counts once, in the browser that asked for it"),
+        Rule::Anyway("a response is accepted only once, and only in the browser that requested it"),
     ),
     (
         &["certificate", "forcekeystoregeneration"],
-        Rule::Anyway("Castor makes no key: it uses saml.key_files"),
+        Rule::Anyway("Castor does not generate a key: it uses saml.key_files"),
     ),
     (
         &["requestedattributes", "attributeconsumingserviceindex"],
-        Rule::Dropped("Castor asks for no attributes: agree on them with the provider"),
+        Rule::Dropped("Castor does not request attributes: agree on them with the IdP's operator"),
     ),
     (
         &["saml2attributeconverter"],
-        Rule::Only(&[], "Castor runs no code of yours: rename in attributes"),
+        Rule::Only(
+            &[],
+            "Castor runs no custom code: rename attributes in `attributes`",
+        ),
     ),
     (
         &[
@@ -97,8 +100,8 @@ const RULES: Rules = &[
             "usenamequalifier",
         ],
         Rule::Dropped(
-            "the form of messages has no settings: try it with `castor accounts test --upstream`, and give the provider \
-             Castor's metadata if it fails",
+            "the message format is not configurable: test it with `castor accounts test \
+             --upstream`, and give the IdP Castor's metadata if it fails",
         ),
     ),
     (
@@ -107,7 +110,7 @@ const RULES: Rules = &[
             "metadata.identityprovidermetadataaggregate",
             "nameidattribute",
         ],
-        Rule::Anyway("other properties decide"),
+        Rule::Anyway("other properties determine this"),
     ),
 ];
 
@@ -126,7 +129,8 @@ impl Provider {
         if let Some(value) = self.group.peek(field) {
             let ms = values::duration_ms(value, 1_000);
             let security = ms.is_ok_and(|ms| (1..LIFETIME_MS).contains(&ms));
-            let why = "the age of the sign-in at the provider counts only where an application demands a fresh one";
+            let why = "the age of the login at the IdP is checked only when a service requires a new \
+                 login";
             self.group
                 .say(field, Verdict::NotSupported { security }, why);
         }
@@ -148,13 +152,14 @@ impl Provider {
         } else {
             let file = self.file("-metadata.xml");
             self.set("saml.metadata_file", &*file, &[]);
-            let why = format!("is no whole path or address: copy the metadata to {file}");
+            let why = format!("is not an absolute path or URL: copy the metadata to {file}");
             self.group.refuse(field, why);
         }
         let field = "metadata.identityprovidermetadataaggregate";
         if self.group.has(field) && !self.group.is_off(field) {
             self.lacks(
-                "its metadata has several providers: name one in saml.provider, or set saml.discovery_url",
+                "its metadata has several IdPs: name one in saml.provider, or set \
+                 saml.discovery_url",
             );
         }
     }
@@ -166,9 +171,9 @@ impl Provider {
         let alias = self.group.peek("keystorealias").filter(|it| !it.is_empty());
         let commands = commands(store.as_deref().unwrap_or("KEYSTORE"), alias, &file);
         self.commands.push(commands);
-        let mut why = format!("the provider knows this key: make {file} with the commands below");
+        let mut why = format!("the IdP trusts this key: create {file} with the commands below");
         if store.is_none() {
-            why.push_str(", with the path of the key store for KEYSTORE");
+            why.push_str(", replacing KEYSTORE with the path of the keystore");
         }
         match self.group.has("keystorepath") {
             true => self.group.refuse("keystorepath", why),

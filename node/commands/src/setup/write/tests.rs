@@ -144,7 +144,7 @@ fn another_cluster_and_a_missing_key_are_refused() {
     assert!(says.contains("--dir"), "{says}");
     std::fs::remove_file(setup.folder().join("authority/ca.key")).unwrap();
     let says = setup.write(EXAMPLE).unwrap_err().to_string();
-    assert!(says.contains("put it back"), "{says}");
+    assert!(says.contains("restore it"), "{says}");
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn what_belongs_to_a_lost_file_is_not_left_as_it_is() {
     std::fs::write(authority.join("keyring"), ring).unwrap();
     remove("ca.pem");
     let says = setup.write(EXAMPLE).unwrap_err().to_string();
-    assert!(says.contains("put it back"), "{says}");
+    assert!(says.contains("restore it"), "{says}");
     remove("ca.key");
     let made = setup.write(EXAMPLE).unwrap().made;
     let issued = made.iter().filter(|path| path.ends_with("node.pem"));
@@ -429,5 +429,5 @@ fn a_node_that_is_added_gets_what_the_others_have() {
         .write(b"the program", None, Some(&common))
         .unwrap_err()
         .to_string();
-    assert!(says.contains("another authority"), "{says}");
+    assert!(says.contains("a different CA"), "{says}");
 }
