@@ -28,7 +28,7 @@ pub enum CredentialError {
     #[error("user name or password is too long")]
     TooLong,
     /// The user name contains control characters.
-    #[error("the user name has characters that cannot be in a user name")]
+    #[error("the user name contains invalid characters")]
     Malformed,
 }
 

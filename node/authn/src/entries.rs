@@ -176,7 +176,8 @@ fn attributes(table: toml::map::Map<String, toml::Value>) -> Result<Attributes, 
             toml::Value::Array(items) => items.iter().map(scalar).collect::<Option<Vec<_>>>(),
             one => scalar(&one).map(|text| vec![text]),
         };
-        let values = values.ok_or_else(|| format!("{name} must be a text or a list of texts"))?;
+        let values =
+            values.ok_or_else(|| format!("{name} must be a string or a list of strings"))?;
         bytes += name.len() + values.iter().map(String::len).sum::<usize>();
         if bytes > SESSION_ATTRIBUTES_MAX {
             return Err(format!("more than {SESSION_ATTRIBUTES_MAX} bytes"));
@@ -330,7 +331,7 @@ mod tests {
     fn values_are_not_repeated() {
         let text = "[[user]]\nname = \"a\"\npassword = \"x\"\ndisabled = \"Zoe\"\n";
         let says = parsed(text).2.join("");
-        assert!(says.contains("a text") && !says.contains("Zoe"), "{says}");
+        assert!(says.contains("a string") && !says.contains("Zoe"), "{says}");
     }
 
     #[test]

@@ -318,10 +318,7 @@ impl Chain {
     ) -> Result<Self, prometheus::Error> {
         let handlers = handlers.into();
         let attempts = IntCounterVec::new(
-            Opts::new(
-                "castor_authn_attempts_total",
-                "Credentials judged, by handler and outcome (accepted, busy, unavailable, or why not).",
-            ),
+            Opts::new("castor_authn_attempts_total", "Credential checks."),
             &["handler", "outcome"],
         )?;
         metrics.register(Box::new(attempts.clone()))?;
@@ -419,8 +416,9 @@ impl Chain {
                         Some(true) => {
                             tracing::error!(
                                 handler = handler.name(),
-                                "a user cannot sign in, because another person in an earlier directory or in the users file has \
-                                 the same user name: rename one of them, or choose another user_name"
+                                "a user cannot log in, because another user in an earlier \
+                                 directory or in the users file has the same user name: rename \
+                                 one of them, or choose another user_name"
                             );
                             Decision::Rejected(Rejection::Ambiguous)
                         }
@@ -439,7 +437,7 @@ impl Chain {
                         can_change: is_old && handler.changes_passwords(),
                     };
                 }
-                Verdict::Busy => "too many sign-ins are waiting".to_owned(),
+                Verdict::Busy => "too many logins are waiting".to_owned(),
                 Verdict::Unavailable(cause) => cause,
             };
             // The name may exist here, and the next handler may have another person with the same name.
@@ -470,7 +468,7 @@ impl Chain {
                 identity: details.identity,
                 without,
             },
-            None => Decision::NotNow("a source of attributes does not answer".to_owned()),
+            None => Decision::NotNow("an attribute source does not answer".to_owned()),
         }
     }
 }
@@ -567,7 +565,7 @@ mod tests {
             decide(vec![wrong(), yes()]).await,
             Decision::Rejected(Rejection::WrongPassword)
         );
-        let busy = || Decision::NotNow("too many sign-ins are waiting".to_owned());
+        let busy = || Decision::NotNow("too many logins are waiting".to_owned());
         for (away, not_now) in [
             (silent(), Decision::NotNow("silent".to_owned())),
             (Verdict::Busy, busy()),

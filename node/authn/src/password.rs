@@ -67,7 +67,10 @@ pub enum HashError {
     #[error("is not an argon2id hash of version 19; make one with `castor password hash`")]
     Algorithm,
     /// The cost is above the limits.
-    #[error("asks for too much: at most m={MEMORY_KIB_MAX}, t={PASSES_MAX}, p={LANES_MAX}")]
+    #[error(
+        "has cost parameters that are too high: the limits are m={MEMORY_KIB_MAX}, \
+         t={PASSES_MAX}, p={LANES_MAX}"
+    )]
     Cost,
 }
 
@@ -202,7 +205,7 @@ struct Job {
 
 /// The queue is full, or the threads are gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("too many sign-ins wait to be checked")]
+#[error("too many logins are waiting for a password check")]
 pub struct Busy;
 
 /// The threads that check passwords.
@@ -306,7 +309,7 @@ impl HashPool {
 fn spent() -> Counter {
     Counter::new(
         "castor_authn_hash_cpu_seconds_total",
-        "Processor seconds that this node has spent on password hashes.",
+        "CPU time for password hashing; part of `process_cpu_seconds_total`.",
     )
     .expect("a valid name")
 }

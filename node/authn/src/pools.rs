@@ -26,22 +26,22 @@ impl Pools {
             GaugeVec::new(opts, &LABELS[1..]).expect("a valid name")
         };
         let gauges = [
-            gauge("castor_ldap_connections", "Connections to a directory."),
+            gauge("castor_ldap_connections", "Connections to the directory."),
             gauge(
                 "castor_ldap_connections_idle",
-                "Connections to a directory that nobody uses now.",
+                "Idle connections to the directory.",
             ),
             gauge(
                 "castor_ldap_waiting",
-                "Who waits for a connection to a directory.",
+                "Requests waiting for a connection to the directory.",
             ),
             gauge(
                 "castor_ldap_timeouts",
-                "Times that somebody waited for a connection in vain.",
+                "Connection pool timeouts since startup.",
             ),
             gauge(
                 "castor_ldap_failures",
-                "Connections to a directory that could not be made, and searches that failed.",
+                "Failed connections, and rejected or unanswered searches, since startup.",
             ),
         ];
         Self {

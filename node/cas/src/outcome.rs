@@ -142,7 +142,7 @@ impl Outcome {
         let shown: String = ticket.chars().take(64).collect();
         let text = format!("Ticket '{shown}' not recognized");
         Self::failure(Code::InvalidTicket, Reason::UnknownTicket, text)
-            .because("no ticket has this form")
+            .because("invalid ticket format")
     }
 
     /// Why the ticket is refused, in the terms of the protocol.
@@ -173,14 +173,15 @@ impl Outcome {
             "Ticket '{shown}' cannot be validated here; a proxy ticket is at /proxyValidate"
         );
         Self::failure(Code::InvalidTicket, Reason::WrongKind, text)
-            .because("of a kind that is not validated here")
+            .because("this endpoint does not validate this ticket type")
     }
 
     /// The service requires fresh credentials.
     pub fn not_from_new_login(ticket: &str) -> Self {
         let shown: String = ticket.chars().take(64).collect();
         let text = format!("Ticket '{shown}' was not issued on presentation of credentials");
-        Self::failure(Code::InvalidTicket, Reason::NotFresh, text).because("`renew` is not met")
+        Self::failure(Code::InvalidTicket, Reason::NotFresh, text)
+            .because("`renew` requires a ticket from a new login")
     }
 
     /// The ticket was issued for another service, and is used up.

@@ -123,7 +123,7 @@ pub(crate) async fn deliver_pgt(
 enum CallbackError {
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("no answer within {CALLBACK_TIME:?} from the request on")]
+    #[error("no response within {CALLBACK_TIME:?}")]
     Timeout,
     #[error("it answered {}", .0.as_u16())]
     Status(StatusCode),

@@ -75,7 +75,7 @@ async fn exchange(
         ProxyOutcome::unauthorized(Reason::MalformedRequest).because(error.to_string())
     })?;
     let service = &context.sso.services.cas_service(&url).ok_or_else(|| {
-        ProxyOutcome::unauthorized(Reason::NotRegistered).because("no definition covers it")
+        ProxyOutcome::unauthorized(Reason::NotRegistered).because("no service definition matches")
     })?;
     grant
         .issue(

@@ -216,7 +216,8 @@ async fn check_ticket(
         return Outcome::not_from_new_login(validation.ticket);
     }
     let Some((service, url)) = find_service(context, &content, validation) else {
-        return Outcome::unauthorized(Reason::NotRegistered).because("no definition covers it");
+        return Outcome::unauthorized(Reason::NotRegistered)
+            .because("no service definition matches");
     };
     let authorized = match ticket.authorize(context, service) {
         Ok(authorized) => authorized,

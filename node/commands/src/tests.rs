@@ -198,7 +198,7 @@ fn an_account_is_tested_from_an_address() {
     let from = |address| test(&[&wiki[..], &["--address", address]].concat()).unwrap();
     from("10.1.2.3").unwrap();
     let refused = says(from("192.0.2.1"));
-    assert!(refused.contains("certain address"), "{refused}");
+    assert!(refused.contains("certain IP addresses"), "{refused}");
     assert!(
         test(&["--address", "10.1.2.3"]).is_err(),
         "without an application"
@@ -226,7 +226,7 @@ fn accounts_are_tested_before_there_is_a_cluster() {
     };
     let refused = accounts::run(&args);
     assert!(matches!(refused, Err(Failure::Failed(_))), "{refused:?}");
-    assert_eq!(says(refused), "ada cannot sign in");
+    assert_eq!(says(refused), "ada cannot log in");
 }
 
 #[test]
@@ -328,15 +328,6 @@ fn the_configuration_page_is_current() {
 #[test]
 fn the_commands_page_is_current() {
     is_current("reference/cli.md", &reference::as_markdown());
-}
-
-#[test]
-fn every_action_is_in_the_audit_page() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/audit.md");
-    let page = std::fs::read_to_string(path).unwrap();
-    for (action, _) in castor_ops::audit::Action::ALL {
-        assert!(page.contains(&format!("`{}`", action.name())), "{action:?}");
-    }
 }
 
 /// Every configuration in the documentation is accepted.

@@ -8,7 +8,7 @@ use crate::version::Version;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     /// There is no space left.
-    #[error("the disk is full: make room, then try again")]
+    #[error("the disk is full: free some space, then try again")]
     Full,
     /// It can be read, but not written.
     #[error("{0} cannot be written: make it writable for the service, then restart the node")]

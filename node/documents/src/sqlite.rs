@@ -176,7 +176,8 @@ impl Sqlite {
         if journal != "wal" {
             tracing::warn!(
                 journal,
-                "the file system of the documents does not support a log; every write is slower"
+                "the file system does not support SQLite's write-ahead log, so document writes \
+                 are slower"
             );
         }
         // One flush for each commit.
@@ -301,8 +302,8 @@ impl Disk for Sqlite {
             None => {
                 let damaged = self.set_aside()?;
                 let new = self.open(&self.path)?;
-                let new =
-                    new.ok_or_else(|| DiskError::Failed("a new file is damaged at once".into()))?;
+                let new = new
+                    .ok_or_else(|| DiskError::Failed("the newly created file is corrupt".into()))?;
                 (new, Some(damaged))
             }
         };

@@ -67,7 +67,7 @@ impl From<Stamp> for String {
 
 /// The text is not a stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is not the number of a version; the history shows them")]
+#[error("invalid version number; the history lists the versions")]
 pub struct NotAStamp;
 
 impl FromStr for Stamp {

@@ -159,7 +159,7 @@ impl Store {
             ..
         }) = &loaded
         {
-            tracing::error!(aside = %aside.display(), "the store of the documents was damaged: it is written anew from memory");
+            tracing::error!(aside = %aside.display(), "the document store was corrupt and is being rebuilt from memory");
         }
         let is_writable = loaded
             .as_ref()

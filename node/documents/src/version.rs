@@ -52,13 +52,13 @@ impl fmt::Display for Id {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
     /// It is too long.
-    #[error("a document may have {TEXT_MAX} bytes")]
+    #[error("a document is limited to {TEXT_MAX} bytes")]
     TooLong,
     /// The name is empty, too long, or has control characters.
-    #[error("a document's name may have 1 to {NAME_MAX} bytes, without control characters")]
+    #[error("a document name must have 1 to {NAME_MAX} bytes and no control characters")]
     Name,
     /// It is not such an object.
-    #[error("not a version of a document: {0}")]
+    #[error("invalid document version: {0}")]
     Syntax(String),
 }
 

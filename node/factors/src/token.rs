@@ -50,9 +50,9 @@ impl Algorithm {
 pub enum TokenError {
     #[error("the secret {0}")]
     Secret(#[from] SecretError),
-    #[error("codes have 6, 7 or 8 digits")]
+    #[error("codes must have 6, 7 or 8 digits")]
     Digits,
-    #[error("a code is shown for 10 to 300 seconds")]
+    #[error("the TOTP period must be 10 to 300 seconds")]
     Step,
 }
 

@@ -46,7 +46,8 @@ pub async fn first<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
         match next.next() {
             Some(address) => tried.push(Box::pin(operation(address))),
             None if tried.is_empty() => {
-                let none = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+                let none =
+                    || io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve");
                 return Err(failure.unwrap_or_else(|| none().into()));
             }
             None => {}

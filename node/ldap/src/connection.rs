@@ -217,16 +217,16 @@ impl Connection {
     /// Asks for the entry that describes the server itself, to find out whether it answers at all.
     pub(crate) async fn ask(&mut self) -> Result<(), Error> {
         let limit = self.limits.connect.min(self.limits.answer);
-        self.within(limit, "the first question", async |this| {
+        self.within(limit, "the root DSE query", async |this| {
             let number = this.next_number();
             let (everything, nothing) = (Template::everything(), ["1.1".to_owned()]);
             let search = itself(&everything, &nothing);
             this.write(&message::search(number, &search)).await?;
             match this.collect(number, 1, &mut Vec::new()).await? {
-                Some(end) if is_trouble(end.code) => Err(this.refused(&end, "the first question")),
+                Some(end) if is_trouble(end.code) => Err(this.refused(&end, "the root DSE query")),
                 // Whatever else the end says, it is an answer.
                 Some(_) => Ok(()),
-                None => Err(this.wrong("it answers more than is asked")),
+                None => Err(this.wrong("the server returned more entries than requested")),
             }
         })
         .await
@@ -260,12 +260,12 @@ impl Connection {
         password: &Zeroizing<String>,
     ) -> Result<(), Error> {
         let outcome = self.bind(name, password).await?;
-        self.expect(outcome, "the account of bind_dn").map(|_| ())
+        self.expect(outcome, "the bind as bind_dn").map(|_| ())
     }
 
     /// The identity that the server assigns to this connection.
     pub(crate) async fn who_am_i(&mut self) -> Result<Bound, Error> {
-        let outcome = self.in_time("who is there", async |this| {
+        let outcome = self.in_time("the whoami request", async |this| {
             let number = this.next_number();
             this.operate(number, &message::who_am_i(number)).await
         });
@@ -277,7 +277,7 @@ impl Connection {
                 return Ok(Bound::Numbers(numbers));
             }
         }
-        let outcome = self.expect(outcome, "to tell who has signed in")?;
+        let outcome = self.expect(outcome, "the whoami request")?;
         let name = outcome.value.unwrap_or_default();
         Ok(Bound::Name(String::from_utf8_lossy(&name).into_owned()))
     }
@@ -345,7 +345,7 @@ impl Connection {
                         this.is_tired = true;
                         return Ok(found);
                     }
-                    None => return Err(this.wrong("it finds more entries than are taken")),
+                    None => return Err(this.wrong("the search returned too many entries")),
                 };
                 match outcome.code {
                     // There are more entries than requested.
@@ -400,7 +400,7 @@ impl Connection {
         self.write(request).await?;
         match self.read(number).await? {
             Answer::Done(outcome) => Ok(outcome),
-            Answer::Entry(_) | Answer::Reference => Err(self.wrong("it answers something else")),
+            Answer::Entry(_) | Answer::Reference => Err(self.wrong("unexpected response type")),
         }
     }
 
@@ -440,8 +440,8 @@ impl Connection {
             }
             // The notice of disconnection has the number 0.
             Ok((0, Answer::Done(notice))) => Err(self.closed(&notice.says)),
-            Ok(_) => Err(self.wrong("it answers another request")),
-            Err(ber::Malformed) => Err(self.wrong("what it answers is not LDAP")),
+            Ok(_) => Err(self.wrong("the response is for another request")),
+            Err(ber::Malformed) => Err(self.wrong("the response is not valid LDAP")),
         }
     }
 
@@ -451,12 +451,12 @@ impl Connection {
             match ber::head(&message) {
                 Ok(Some(found)) => break found,
                 Ok(None) => message.push(self.stream.read_u8().await.map_err(|_| self.closed(""))?),
-                Err(ber::Malformed) => return Err(self.wrong("what it answers is not LDAP")),
+                Err(ber::Malformed) => return Err(self.wrong("the response is not valid LDAP")),
             }
         };
         self.taken = self.taken.saturating_add(length);
         if length > self.limits.message || self.taken > self.limits.answers {
-            return Err(self.wrong("it answers more than is taken"));
+            return Err(self.wrong("the response is too large"));
         }
         // The buffer grows with the bytes that arrive: a length alone does not allocate memory.
         let mut rest = (&mut self.stream).take(length as u64);

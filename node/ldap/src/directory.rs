@@ -291,7 +291,7 @@ impl Directory {
             (None, _) => Ok(Lookup::Nobody),
             (Some(_), Some(_)) => Ok(Lookup::Several),
             (Some(entry), None) if !self.0.place.may_be(&entry, user) => {
-                Err(connection.wrong("answers with the entry of somebody else"))
+                Err(connection.wrong("the server returned another user's entry"))
             }
             (Some(mut entry), None) => {
                 ranges::complete(connection, &mut entry).await?;
@@ -471,7 +471,7 @@ async fn bind(
     match state::judge(&outcome) {
         Standing::Good(notice) => Ok(Ok(notice)),
         Standing::Refused(refusal) => Ok(Err(refusal)),
-        Standing::Unclear => Err(connection.refused(&outcome, "a sign-in")),
+        Standing::Unclear => Err(connection.refused(&outcome, "a login")),
     }
 }
 

@@ -18,7 +18,7 @@ impl Template {
         let marks = ["{user}", "{0}", "%u", "%s"];
         let found = marks.iter().find_map(|mark| text.split_once(mark));
         let Some((before, after)) = found else {
-            return Err("has no {user}: everybody would sign in as the same entry".to_owned());
+            return Err("has no {user}: all users would log in as the same entry".to_owned());
         };
         if marks.iter().any(|mark| after.contains(mark)) {
             return Err("has {user} twice".to_owned());

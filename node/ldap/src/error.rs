@@ -18,8 +18,8 @@ pub enum Error {
     },
     /// No encryption, or the certificate is not the expected one.
     #[error(
-        "{server}: TLS: {why}; check that this port speaks TLS, that the certificate is valid and names this host, and \
-         that ca_file has the authority that issued it"
+        "{server}: TLS: {why}; check that this port uses TLS, that the certificate is valid for \
+         this host, and that ca_file contains the CA that issued it"
     )]
     Tls {
         /// Host and port.
@@ -37,7 +37,8 @@ pub enum Error {
     },
     /// The connection ended.
     #[error(
-        "{server}: the server closed the connection{says}; if it does so every time, check that the port fits ldap:// or ldaps://"
+        "{server}: the server closed the connection{says}; if it does so every time, check that \
+         the port matches ldap:// or ldaps://"
     )]
     Closed {
         /// Host and port.
@@ -135,7 +136,7 @@ pub(crate) fn says(text: &str) -> String {
 /// What to do when the directory itself refuses.
 pub(crate) fn remedy(code: u32) -> &'static str {
     match code {
-        1 | 50 => "; give the account of bind_dn the right to search",
+        1 | 50 => "; grant bind_dn permission to search",
         3 | 4 | 11 => "; raise the server's limits for searches, or narrow base and filter",
         8 | 13 => "; use ldaps:// or start_tls = true",
         32 | 34 => "; check that base is an entry of this directory",

@@ -65,7 +65,7 @@ impl Template {
         let node = parser.node(0)?;
         match parser.0.trim() {
             "" => Ok(Self(node)),
-            rest => Err(format!("{rest:?} stands behind the end of the filter")),
+            rest => Err(format!("unexpected {rest:?} after the end of the filter")),
         }
     }
 
@@ -185,7 +185,7 @@ struct Parser<'a>(&'a str);
 impl Parser<'_> {
     fn node(&mut self, depth: usize) -> Result<Node, String> {
         if depth > DEPTH_MAX {
-            return Err(format!("more than {DEPTH_MAX} filters in each other"));
+            return Err(format!("filters are nested more than {DEPTH_MAX} deep"));
         }
         let rest = self.0.trim_start();
         let Some(rest) = rest.strip_prefix('(') else {
@@ -214,14 +214,14 @@ impl Parser<'_> {
             nodes.push(self.node(depth + 1)?);
         }
         if nodes.is_empty() || (tag == 0xa2 && nodes.len() != 1) {
-            return Err("`&` and `|` take filters, `!` takes one".to_owned());
+            return Err("`&` and `|` need at least one filter, and `!` exactly one".to_owned());
         }
         Ok(Node::Set(tag, nodes))
     }
 }
 
 fn item(text: &str) -> Result<Node, String> {
-    let wrong = || format!("{text:?} is no comparison, such as uid={{user}}");
+    let wrong = || format!("{text:?} is not a comparison such as uid={{user}}");
     let (left, value) = text.split_once('=').ok_or_else(wrong)?;
     let is_name = |name: &str| {
         let symbol = |c: char| c.is_ascii_alphanumeric() || "-.;_".contains(c);
@@ -291,10 +291,12 @@ fn value_of(text: &str) -> Result<Text, String> {
             let digits = rest
                 .get(1..3)
                 .and_then(|two| u8::from_str_radix(two, 16).ok());
-            bytes.push(digits.ok_or("`\\` takes two hexadecimal digits")?);
+            bytes.push(digits.ok_or("`\\` must be followed by two hexadecimal digits")?);
             rest = rest.get(3..).unwrap_or_default();
         } else if next == '{' {
-            return Err(format!("{rest:?}: only {{user}} and {{dn}} are filled in"));
+            return Err(format!(
+                "{rest:?}: the only placeholders are {{user}} and {{dn}}"
+            ));
         } else {
             let (letter, after) = rest.split_at(next.len_utf8());
             bytes.extend_from_slice(letter.as_bytes());

@@ -99,7 +99,7 @@ impl Directory {
                     // Some directories only answer that they are unwilling.
                     NewPassword::NotHere(says) if !says.contains("bind_dn") => {
                         NewPassword::NotHere(format!(
-                            "{says}; give bind_dn the right to change a password that has expired"
+                            "{says}; grant bind_dn permission to change expired passwords"
                         ))
                     }
                     changed => changed,
@@ -123,7 +123,7 @@ impl Directory {
         match prove(&mut own, &name, old).await? {
             Some(Hand::Own) => {}
             Some(Hand::Account) => {
-                let says = "an expired password can only be changed with the account of bind_dn";
+                let says = "changing an expired password requires bind_dn";
                 return Ok(NewPassword::NotHere(says.to_owned()));
             }
             None => return Ok(NewPassword::Refused),
@@ -167,7 +167,7 @@ async fn prove(
                 }),
             )
         }
-        Standing::Unclear => Err(connection.refused(&outcome, "a sign-in")),
+        Standing::Unclear => Err(connection.refused(&outcome, "a login")),
     }
 }
 
@@ -190,7 +190,7 @@ async fn change(
             connection.new_password(dn, old, new).await?
         }
     };
-    judge(&outcome).ok_or_else(|| connection.refused(&outcome, "a new password"))
+    judge(&outcome).ok_or_else(|| connection.refused(&outcome, "the password change"))
 }
 
 /// Active Directory takes a new password only in an attribute of its own.
@@ -225,7 +225,8 @@ const WEAKNESSES: [(&str, Weakness); 8] = [
 ];
 
 /// What to do when a right is missing.
-const RIGHTS: &str = "; give people the right to change their own password, and bind_dn to change one that has expired";
+const RIGHTS: &str =
+    "; allow users to change their own password, and bind_dn to change expired ones";
 
 /// The result of a password change; `None` when the server did not check the password.
 fn judge(outcome: &Outcome) -> Option<NewPassword> {
@@ -257,7 +258,7 @@ fn judge(outcome: &Outcome) -> Option<NewPassword> {
         (19, _) => NewPassword::NotGood(weakness()),
         (8 | 13, _) => not_here("; use ldaps:// or start_tls = true"),
         (_, Some(3)) | (50, _) => not_here(RIGHTS),
-        (10, _) => not_here("; this server only reads: name one in urls that also writes"),
+        (10, _) => not_here("; this server is read-only: add a writable one to urls"),
         (2 | 53, _) => not_here(""),
         _ => return None,
     })
@@ -373,7 +374,7 @@ mod tests {
                 50,
                 "Insufficient access rights\n",
                 &forbidden[..],
-                "give people the right",
+                "allow users to change",
             ),
             (
                 13,

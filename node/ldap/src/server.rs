@@ -43,11 +43,11 @@ impl Server {
     pub fn parse(url: &str, start_tls: bool) -> Result<Self, String> {
         let wrong = |says: &str| Err(format!("{url:?}: {says}, such as ldaps://ldap.example.edu"));
         let Some(parts) = Url::parse(url.trim()) else {
-            return wrong("is no address of a directory: give ldaps://HOST");
+            return wrong("is not an LDAP URL: use ldaps://HOST");
         };
         let (security, usual) = match (parts.scheme().to_ascii_lowercase().as_str(), start_tls) {
             ("ldaps", false) => (Security::Tls, 636),
-            ("ldaps", true) => return wrong("is encrypted already: leave start_tls out"),
+            ("ldaps", true) => return wrong("already uses TLS: remove start_tls"),
             ("ldap", true) => (Security::StartTls, 389),
             ("ldap", false) => (Security::Plain, 389),
             _ => return wrong("begins with neither ldaps:// nor ldap://"),
@@ -58,7 +58,7 @@ impl Server {
             .contains(['/', '\\', '?', '#', '@', ' '])
         {
             return wrong(
-                "has more than a host and a port: base and filter have keys of their own",
+                "must have only a host and a port: base and filter are separate settings",
             );
         }
         let host = match parts
@@ -74,7 +74,7 @@ impl Server {
             port.parse().ok().filter(|port| *port > 0)
         });
         let (Some(port), false) = (port, host.is_empty()) else {
-            return wrong("has no host, or a port that is none");
+            return wrong("has no host, or an invalid port");
         };
         Ok(Self {
             host: host.to_owned(),

@@ -130,7 +130,7 @@ impl Servers {
                     .await
                     .unwrap_or_else(|_| {
                         server.silent();
-                        Err(Error::slow(&server.server, "the first question"))
+                        Err(Error::slow(&server.server, "the root DSE query"))
                     }),
             };
             match opened {
@@ -140,7 +140,7 @@ impl Servers {
                 Err(error @ Error::Refused { code: 49, .. }) => return Err(error),
                 Err(error) => {
                     server.cannot_serve();
-                    tracing::warn!(%error, "a directory's server cannot be used");
+                    tracing::warn!(%error, "an LDAP server is unavailable");
                     failure.get_or_insert(error);
                 }
             }
@@ -185,7 +185,7 @@ impl Servers {
                 };
                 match asked.await {
                     Ok(()) => {
-                        tracing::info!(server = %server.server, "a directory's server answers again");
+                        tracing::info!(server = %server.server, "an LDAP server is available again");
                     }
                     // Whoever needs it next is told what is wrong. Until then its account must not be tried again.
                     Err(Error::Refused { code: 49, .. }) => server.heard(),

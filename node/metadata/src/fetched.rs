@@ -59,7 +59,7 @@ pub(crate) fn refresh(
             let is_wanted = |id: &str| wanted(id) && feed.url_of(id).as_ref() == Some(&copy.url);
             let text = documents.and_then(|documents| copy.text(documents.versions()));
             is_whole = text.is_some();
-            let text = text.ok_or("a part of it is still on its way from another node");
+            let text = text.ok_or("part of it has not been replicated from another node yet");
             feed.accept(&text?, copy.extract.as_ref(), now, is_wanted)
                 .map(Arc::new)
         });

@@ -106,7 +106,7 @@ impl Reading {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unknown {
     /// No definition covers it.
-    #[error("no definition covers it")]
+    #[error("no service definition matches")]
     Definition,
     /// The metadata of its definition does not contain it.
     #[error("the metadata of its definition does not have this entity id")]
@@ -118,7 +118,7 @@ pub enum Unknown {
     #[error("{0}")]
     Metadata(String),
     /// The copy is old, and its server may have a newer one.
-    #[error("the server of its metadata has to be asked again")]
+    #[error("its cached metadata is stale and must be fetched again")]
     Old,
     /// There is no valid copy, and the query server gave none. A later login may work.
     #[error("the metadata query server {server} failed: {why}")]

@@ -404,7 +404,7 @@ fn of_two_definitions_from_a_divided_cluster_the_older_counts() {
     let mut problems = report.iter().filter_map(|one| one.problem.as_deref());
     let says = problems.next().unwrap();
     assert!(
-        says.contains("The oldest counts, older (definition 9): delete newer (definition 7)"),
+        says.contains("the oldest, older (definition 9), is used: delete newer (definition 7)"),
         "{says}"
     );
 }

@@ -70,7 +70,7 @@ impl Twins {
                 entity_id: Some(entity_id.clone()),
                 definitions: Some(ids),
                 problem: Some(format!(
-                    "it has several definitions. The oldest counts, {}: delete {}",
+                    "it has several definitions, and only the oldest, {}, is used: delete {}",
                     name(oldest),
                     others.join(" and ")
                 )),

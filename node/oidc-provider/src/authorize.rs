@@ -101,10 +101,12 @@ impl Oidc {
             Err(error) => {
                 let id = &sender.client_id;
                 let says = match error {
-                    Error::Server => "no key signs for it: run castor oidc keys init".to_owned(),
+                    Error::Server => {
+                        "there is no signing key for it: run castor oidc keys init".to_owned()
+                    }
                     error => error.to_string(),
                 };
-                tracing::warn!(client = id, "a sign-in was refused: {says}");
+                tracing::warn!(client = id, "a login was refused: {says}");
                 let why = Why::new(Reason::MalformedRequest, Some(id)).saying(&says);
                 let action = Action::ServiceAccessEnforcementTriggered;
                 context.audit_refusal(action, None, format!("{id}: {says}"), why);

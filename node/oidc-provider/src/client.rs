@@ -33,15 +33,15 @@ enum ProofError {
     WrongSecret,
     #[error("the secret or the signed assertion is missing")]
     Missing,
-    #[error("its definition wants another proof")]
+    #[error("its definition requires another client authentication method")]
     OtherMethod,
-    #[error("the signed assertion is wrong, too old or for somebody else")]
+    #[error("the signed assertion is invalid, expired or for another audience")]
     WrongAssertion,
     #[error("the signed assertion is too old")]
     OldAssertion,
     #[error("the signed assertion was used before")]
     Replayed,
-    #[error("too many wrong secrets from this address, for {0} s")]
+    #[error("too many wrong secrets from this IP address; blocked for {0} s")]
     Throttled(u64),
     #[error("its signed assertion cannot be checked now")]
     Unavailable,
@@ -113,7 +113,7 @@ pub(crate) fn find_client(
         return Ok(found);
     }
     let says = format!(
-        "{} wants to send people to {}, which its definition does not cover",
+        "{} sent the redirect URI {}, which does not match its definition",
         sender.client_id, sender.redirect_uri
     );
     let why = Why::new(Reason::NotRegistered, Some(&sender.redirect_uri)).saying(&says);

@@ -242,7 +242,7 @@ impl Protocol for Devices {
         };
         let Some((typed, left)) = typed.and_then(|typed| left(&typed).map(|left| (typed, left)))
         else {
-            let says = "the code of the device is too old; start again there".to_owned();
+            let says = "the device code has expired; start again on the device".to_owned();
             return Some(Err(LoginRefusal::Malformed(says)));
         };
         let client = &typed.wanted.client;

@@ -216,7 +216,8 @@ async fn store_request(
             Err(error) => {
                 if error == TicketError::Full {
                     tracing::warn!(
-                        "too many devices wait for their people, so no other one can begin"
+                        "too many device authorization requests are pending, so new ones are \
+                         refused"
                     );
                 }
                 return Err(Error::TemporarilyUnavailable);

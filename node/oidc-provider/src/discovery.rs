@@ -34,9 +34,7 @@ pub(crate) async fn get(Extension(oidc): Extension<Oidc>, received: HttpRequest)
     let context = received.context();
     let config = context.sso.config.load();
     let Some(issuer) = Issuer::of(&config) else {
-        tracing::error!(
-            "OpenID Connect needs http.public_url or oidc.issuer: applications compare it"
-        );
+        tracing::error!("OpenID Connect needs an issuer: set http.public_url or oidc.issuer");
         return context.error(ErrorKind::Missing);
     };
     let url = |paths: &[&str]| issuer.url(paths.first().copied().unwrap_or_default());
@@ -46,7 +44,7 @@ pub(crate) async fn get(Extension(oidc): Extension<Oidc>, received: HttpRequest)
     let algorithms: Vec<_> = signs.map(jwk::algorithm).collect();
     if algorithms.is_empty() {
         // Clients would keep it.
-        tracing::error!("OpenID Connect has no key that signs: run castor oidc keys init");
+        tracing::error!("OpenID Connect has no signing key: run castor oidc keys init");
         let body = json!({ "error": "server_error", "error_description": "the OIDC provider has no signing key: run castor oidc keys init" });
         return json_response(&context, StatusCode::SERVICE_UNAVAILABLE, &body);
     }

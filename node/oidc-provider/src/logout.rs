@@ -57,15 +57,15 @@ struct LogoutRequest {
 enum LogoutError {
     #[error(transparent)]
     Form(#[from] FormError),
-    #[error("id_token_hint is no id token that a published key has signed")]
+    #[error("id_token_hint is not an ID token signed with a published key")]
     Hint,
-    #[error("client_id and id_token_hint name different applications")]
+    #[error("client_id and id_token_hint refer to different clients")]
     OtherClient,
-    #[error("the application must send id_token_hint or client_id")]
+    #[error("the client must send id_token_hint or client_id")]
     NoClient,
-    #[error("the application has no definition, or is disabled")]
+    #[error("the client has no definition, or is disabled")]
     UnknownClient,
-    #[error("the definition of {0} must cover its post_logout_redirect_uri")]
+    #[error("the definition of {0} must match its post_logout_redirect_uri")]
     RedirectUri(String),
 }
 
@@ -89,8 +89,7 @@ pub(crate) async fn end(Extension(oidc): Extension<Oidc>, mut received: HttpRequ
     let checked = given(CHECKED).and_then(|text| unseal(&context, text));
     let request = checked.unwrap_or_else(|| {
         let request = oidc.read_logout(&context, &asked);
-        let request =
-            request.inspect_err(|why| tracing::warn!("a logout does not lead back: {why}"));
+        let request = request.inspect_err(|why| tracing::warn!("no redirect after logout: {why}"));
         request.unwrap_or_default()
     });
     let head = &received.head;
@@ -218,7 +217,8 @@ impl Letters for Oidc {
             subject: released.as_ref().map(|released| released.subject.as_str()),
         };
         let keys = self.keys.load();
-        let key = signing(&keys, terms.signing).ok_or_else(|| not_now("no key signs"))?;
+        let key =
+            signing(&keys, terms.signing).ok_or_else(|| not_now("there is no signing key"))?;
         let token = sign(Kind::LogoutToken, &token.claims(), &key.kid, &key.private);
         let token = token.map_err(|error| not_now(&error.to_string()))?;
         Ok(Letter {

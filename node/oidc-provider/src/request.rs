@@ -38,7 +38,7 @@ use castor_web::pages::ErrorKind;
 /// What stands before the sealed request in `service`.
 const SERVICE: &str = "castor://oidc?";
 const CONTEXT: &[u8] = b"authorization request";
-const TOO_OLD: &str = "the request of the application is too old; open the application anew";
+const TOO_OLD: &str = "the login request has expired; open the application again";
 /// How long a code is good, in seconds, unless the definition says something else.
 const CODE_LIFE_S: u32 = 60;
 /// Longest user name that a client can fill in, as in the form.

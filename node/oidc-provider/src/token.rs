@@ -120,7 +120,7 @@ pub(crate) fn select_audiences(
     requested: &[String],
 ) -> Result<Vec<String>, Error> {
     let cause =
-        "it asks for a resource that is not in its audience, or was not in its first request";
+        "it requests a resource that is not in its audience, or was not in the original request";
     client
         .terms()
         .select_audiences(granted, requested)
@@ -201,7 +201,7 @@ impl Oidc {
         let code = unseal::<Code>(context, text).ok_or_else(|| {
             refuse(
                 Reason::WrongGrant,
-                "the code is unknown, or from before a change of keys",
+                "the code is unknown, or was issued before a key rotation",
             )
         })?;
         if code.client != client.id() {
@@ -211,7 +211,8 @@ impl Oidc {
             ));
         }
         if redirect_uri != Some(&*code.redirect_uri) {
-            let cause = "redirect_uri is missing, or another one than in the request for the code";
+            let cause =
+                "redirect_uri is missing, or differs from the one in the authorization request";
             return Err(refuse(Reason::WrongTokenRequest, cause));
         }
         check_verifier(code.challenge.as_deref(), verifier).inspect_err(|error| {
@@ -380,7 +381,7 @@ impl Oidc {
         let Some(released) =
             release_claims(context, user, &content.scopes, &content.claims.id_token)
         else {
-            let what = format!("{id}: the user has no user name here");
+            let what = format!("{id}: the user has no user name for this client");
             context.audit_refusal(
                 Action::TokensNotCreated,
                 Some(user.name()),

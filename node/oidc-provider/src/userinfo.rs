@@ -51,7 +51,7 @@ async fn answer_userinfo(
         Ok(claims) => (StatusCode::OK, claims, None),
         Err(UserinfoError::Token(BearerError::Invalid)) => (
             StatusCode::UNAUTHORIZED,
-            json!({ "error": "invalid_token", "error_description": "the access token is unknown, too old or ended" }),
+            json!({ "error": "invalid_token", "error_description": "the access token is unknown, expired or revoked" }),
             Some("Bearer error=\"invalid_token\""),
         ),
         Err(UserinfoError::Token(BearerError::Unavailable)) => (
@@ -62,7 +62,7 @@ async fn answer_userinfo(
         // The token is valid, so another one of this kind would not help.
         Err(UserinfoError::NoUser) => (
             StatusCode::FORBIDDEN,
-            json!({ "error": "insufficient_scope", "error_description": "the access token is that of a client, not of a user" }),
+            json!({ "error": "insufficient_scope", "error_description": "the access token belongs to a client, not to a user" }),
             Some("Bearer error=\"insufficient_scope\", scope=\"openid\""),
         ),
     };

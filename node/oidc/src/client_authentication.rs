@@ -45,10 +45,10 @@ pub enum Error {
     #[error(transparent)]
     Parameter(#[from] ParameterError),
     /// It is not `Basic` with a name and a secret.
-    #[error("the header Authorization cannot be read")]
+    #[error("the Authorization header is malformed")]
     Header,
     /// Header and body differ, or there is a secret beside an assertion.
-    #[error("the client authenticates in more than one way")]
+    #[error("the client uses more than one authentication method")]
     SeveralWays,
     /// The assertion cannot be verified.
     #[error("the client assertion is refused: {0}")]

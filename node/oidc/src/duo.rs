@@ -59,19 +59,19 @@ pub struct Post {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Duo does not take our request, and says this.
-    #[error("Duo refuses: {0}")]
+    #[error("Duo refused the request: {0}")]
     Refusal(String),
     /// It is no answer of Duo.
-    #[error("the answer is none of Duo's")]
+    #[error("the response is not a valid Duo response")]
     Shape,
     /// See [`jws::Error`].
     #[error(transparent)]
     Token(#[from] jws::Error),
     /// The token is for another person, sign-in, client or time.
-    #[error("the claim {0} of Duo's token does not fit this sign-in")]
+    #[error("the claim {0} of Duo's token does not match this login")]
     Mismatch(&'static str),
     /// The token says that the person may not come in.
-    #[error("Duo denies: {0}")]
+    #[error("Duo denied the login: {0}")]
     Denial(String),
 }
 

@@ -29,7 +29,7 @@ pub enum Error {
     #[error("the key set has more than {SET_MAX} bytes or {KEYS_MAX} keys")]
     TooLong,
     /// It is another text, or a member has the wrong type.
-    #[error("this is no JSON Web Key Set, which has a list `keys`")]
+    #[error("not a JSON Web Key Set: expected a list `keys`")]
     NoSet,
     /// Keys for encryption and unknown algorithms do not count.
     #[error("the key set has no key for RS256 (2048 to 8192 bits) or ES256 signatures")]

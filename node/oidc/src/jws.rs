@@ -23,7 +23,7 @@ pub enum Error {
     #[error("the token is longer than {TOKEN_MAX} bytes")]
     TooLong,
     /// It has not three parts in base64, two of them JSON objects.
-    #[error("this is no signed token")]
+    #[error("not a signed JWT")]
     Shape,
     /// Nobody has signed it, or with a secret that others know, or with an algorithm that we do not have.
     #[error("the token is not signed with RS256 or ES256")]
@@ -35,7 +35,7 @@ pub enum Error {
     #[error("the token is of another type")]
     Type,
     /// A client should fetch the provider's keys again, at most once a minute.
-    #[error("no key has the id and the algorithm that the token names")]
+    #[error("no key matches the token's key id and algorithm")]
     UnknownKey,
     /// Somebody else made it, or it was changed.
     #[error("the signature is wrong")]

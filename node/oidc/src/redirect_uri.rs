@@ -16,18 +16,16 @@ pub enum Error {
     #[error("the redirect URI is longer than {URI_MAX} bytes")]
     TooLong,
     /// Browsers read a backslash as a slash, and leave out line breaks.
-    #[error("the redirect URI has a backslash, a space or a character beyond ASCII")]
+    #[error("the redirect URI contains a backslash, a space or a non-ASCII character")]
     Character,
     /// The answer would be lost in it.
     #[error("the redirect URI has a fragment")]
     Fragment,
     /// The browser would run or read such an address itself.
-    #[error(
-        "the redirect URI is neither https nor http, nor has it the scheme of an app, such as org.example.app"
-    )]
+    #[error("the redirect URI must use https, http or an app's scheme such as org.example.app")]
     Scheme,
     /// A user name in front of the host hides the host.
-    #[error("the redirect URI has no plain host")]
+    #[error("the redirect URI has a user name, or no valid host")]
     Host,
     /// They lead out of the folder that a pattern allows.
     #[error("the redirect URI has dot segments")]

@@ -75,22 +75,22 @@ pub enum Error {
     #[error(transparent)]
     Token(#[from] jws::Error),
     /// `iss` is wrong.
-    #[error("the token is from another provider")]
+    #[error("the token is from another issuer")]
     Issuer,
     /// `tid` is wrong.
-    #[error("the token is from a tenant that does not count here")]
+    #[error("the token is from a tenant that is not allowed")]
     Tenant,
     /// `aud` or `azp` is wrong.
-    #[error("the token is for another application")]
+    #[error("the token is for another client")]
     Audience,
     /// It ended so many seconds ago.
-    #[error("the token has expired, {0} s ago; compare the clocks")]
+    #[error("the token expired {0} s ago; check the clocks")]
     Expired(i64),
     /// It begins in so many seconds.
-    #[error("the token is from the future, by {0} s; compare the clocks")]
+    #[error("the token was issued {0} s in the future; check the clocks")]
     Early(i64),
     /// `nonce` is wrong.
-    #[error("the token answers another request")]
+    #[error("the token's nonce does not match the request")]
     Nonce,
     /// A token for a logout is none.
     #[error("the token is for another purpose")]

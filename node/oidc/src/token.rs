@@ -36,16 +36,19 @@ pub enum Error {
     #[error(transparent)]
     Parameter(#[from] ParameterError),
     /// Nobody knows the client, or it has not proved who it is.
-    #[error("the client is unknown, or its proof is wrong")]
+    #[error("the client is unknown, or its credentials are wrong")]
     Client,
     /// Too many wrong secrets or new devices came from this address. The number is that of the seconds to wait.
-    #[error("too many wrong secrets or new devices came from this address; try again in {0} s")]
+    #[error(
+        "too many wrong secrets or device authorization requests from this IP address; try again \
+         in {0} s"
+    )]
     Throttled(u64),
     /// The code or token is unknown, used up, expired, or belongs to another client or address.
     #[error("the code or token is not valid, or not for this client and redirect_uri")]
     Grant,
     /// The verifier of PKCE does not fit.
-    #[error("the code_verifier does not fit the code_challenge")]
+    #[error("the code_verifier does not match the code_challenge")]
     Verifier,
     /// The definition does not allow this kind of grant.
     #[error("this client may not use this grant_type")]
@@ -60,10 +63,10 @@ pub enum Error {
     #[error("one of the resources was not granted")]
     Target,
     /// The person has not typed the code yet.
-    #[error("the person has not answered yet")]
+    #[error("the user has not approved the request yet")]
     AuthorizationPending,
     /// A device asks too often.
-    #[error("the device asks too often")]
+    #[error("the device is polling too often")]
     SlowDown,
     /// The person says no.
     #[error("access was denied")]
@@ -72,7 +75,7 @@ pub enum Error {
     #[error("the device code has expired")]
     ExpiredToken,
     /// No majority of the cluster can decide. The client may try again with the same code.
-    #[error("the server cannot answer at the moment")]
+    #[error("the server is temporarily unavailable")]
     TemporarilyUnavailable,
 }
 

@@ -41,19 +41,21 @@ pub(crate) struct SamlResponder {
 #[derive(Debug, thiserror::Error)]
 enum ResponseError {
     /// The cluster has no key, or no public address.
-    #[error("no key signs, or http.public_url is not set")]
+    #[error("there is no signing key, or http.public_url is not set")]
     NotSetUp,
     /// The definition makes no name for this user.
-    #[error("the person has no user name for this application")]
+    #[error("the user has no user name for this SP")]
     NoUserName,
     /// The service wants another way of logging in, such as one with a second factor.
     #[error(
-        "the person did not sign in as the application demands, and is let off by its definition"
+        "the login does not meet the authentication context that the SP requires, because its \
+         definition exempts the user from MFA"
     )]
     Context,
     /// Nothing can be encrypted for the service.
     #[error(
-        "definition or metadata want encryption, and the metadata has no key for it, or lists no algorithm that is allowed"
+        "the definition or the metadata requires encryption, but the metadata has no encryption \
+         key or no allowed algorithm"
     )]
     NoEncryptionKey,
     #[error(transparent)]

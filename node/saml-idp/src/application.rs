@@ -47,10 +47,7 @@ impl Saml {
             if unknown == Unknown::Definition {
                 return context.not_registered(entity_id);
             }
-            tracing::warn!(
-                entity_id,
-                "a SAML application has no usable metadata: {unknown}"
-            );
+            tracing::warn!(entity_id, "a SAML SP has no usable metadata: {unknown}");
             context.audit_refusal(
                 Action::ServiceAccessEnforcementTriggered,
                 None,

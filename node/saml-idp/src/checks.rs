@@ -81,22 +81,25 @@ impl Saml {
         let format = application.name_format(request.name_id_format.as_deref());
         let contexts = application.contexts(request.context.as_ref());
         let refused = if let Some(detail) = other_version {
-            let says = "its request is of another version of SAML than 2.0".to_owned();
+            let says = "its request is not SAML 2.0".to_owned();
             Some((Code::VersionMismatch, detail, says))
         } else if !is_served {
             let says = NoEndpoint::Binding.to_string();
             Some((Code::Requester, Detail::UnsupportedBinding, says))
         } else if format.is_none() {
             let wanted = request.name_id_format.as_deref().unwrap_or_default();
-            let says = format!("it cannot have names of the format {wanted}");
+            let says = format!("the NameID format {wanted} is not available for it");
             Some((Code::Requester, Detail::InvalidNameIdPolicy, says))
         } else if contexts.is_none() {
             let classes = request.context.iter().flat_map(|context| &context.classes);
             let classes: Vec<&str> = classes.map(String::as_str).collect();
-            let says = format!("nobody signs in here by {}", classes.join(" or "));
+            let says = format!(
+                "unsupported authentication context: {}",
+                classes.join(" or ")
+            );
             Some((Code::Responder, Detail::NoAuthnContext, says))
         } else if request.force_authn && request.is_passive && !asked.by_client {
-            let says = "it wants a new sign-in, and that nobody is asked".to_owned();
+            let says = "its request sets both ForceAuthn and IsPassive".to_owned();
             Some((Code::Responder, Detail::NoPassive, says))
         } else {
             None
@@ -315,20 +318,20 @@ pub(crate) fn check_header(
     let issuer = Issuer::of(&config);
     match (&header.destination, issuer) {
         (Some(destination), Some(issuer)) if !issuer.is_at(destination) => {
-            return Err("the message is for another address; correct its Destination");
+            return Err("the message is for another URL; correct its Destination");
         }
         (None, _) if must_be_signed => {
-            return Err("a signed message must say for whom it is; add Destination");
+            return Err("a signed message must have a Destination; add one");
         }
         _ => {}
     }
     let (now, at): (Timestamp, Timestamp) = (context.date(), header.issue_instant);
     let age = now.duration_since(at);
     if age > AGE_MAX + skew {
-        return Err("the message is too old; open the application anew, or correct its clock");
+        return Err("the message has expired; open the application again, or correct its clock");
     }
     if age < -skew {
-        return Err("the message is from the future; correct the clock of the application");
+        return Err("the message is dated in the future; correct the application's clock");
     }
     Ok(())
 }

@@ -144,16 +144,16 @@ fn busy() -> EcpError {
 }
 
 fn failed() -> EcpError {
-    let says = "no response could be written; the operator of the identity provider finds the reason in its audit log";
+    let says = "cannot create a response; the reason is in the identity provider's audit log";
     EcpError::Fault(StatusCode::INTERNAL_SERVER_ERROR, says.to_owned())
 }
 
 fn no_ticket(error: TicketError) -> EcpError {
-    tracing::warn!(%error, "no session for a program");
+    tracing::warn!(%error, "cannot create a session for an ECP client");
     match error {
         TicketError::Full => EcpError::Later(StatusCode::INSUFFICIENT_STORAGE, PAUSE),
         TicketError::TooMany => {
-            let says = "the person has as many sessions as they may; sign out somewhere";
+            let says = "the user has reached the session limit; log out of another session";
             EcpError::Fault(StatusCode::FORBIDDEN, says.to_owned())
         }
         _ => busy(),
@@ -170,17 +170,18 @@ fn to_fault(
     match refused {
         LoginRefusal::Malformed(says) => EcpError::Fault(status, says.clone()),
         LoginRefusal::Untrusted => {
-            let says = "the request is not signed with SHA-256 and a key of the application, or names an address that is \
-                        not in its metadata; give the identity provider the current metadata";
+            let says = "the request is not signed with SHA-256 and a key of the SP, or has a URL \
+                        that is not in the SP's metadata; give the identity provider the current \
+                        metadata";
             EcpError::Fault(status, says.to_owned())
         }
         LoginRefusal::Service | LoginRefusal::Elsewhere(_) => {
-            let says = "the identity provider does not serve this application; its operator must register it";
+            let says = "this SP is not registered; ask the operator of the identity provider to register it";
             EcpError::Fault(StatusCode::FORBIDDEN, says.to_owned())
         }
         LoginRefusal::Unavailable => EcpError::Later(status, PAUSE),
         LoginRefusal::NotSetUp => {
-            let says = "the identity provider has no key to sign with";
+            let says = "the identity provider has no signing key";
             EcpError::Fault(status, says.to_owned())
         }
     }
@@ -196,7 +197,7 @@ fn refuse_with_fault(context: &RequestContext<'_>, refusal: EcpError) -> Respons
             response
         }
         EcpError::Later(status, seconds) => {
-            let says = format!("nobody can sign in now; try again in {seconds} s");
+            let says = format!("login is temporarily unavailable; try again in {seconds} s");
             let mut response = soap_response(context, status, soap::fault(&says));
             set_retry_after(&mut response, seconds);
             response

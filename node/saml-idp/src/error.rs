@@ -168,7 +168,7 @@ impl ErrorReport {
             self.when.map(|when| format!("time {when}")),
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
-        (!parts.is_empty()).then(|| format!("unverified, from the address: {}", parts.join(", ")))
+        (!parts.is_empty()).then(|| format!("unverified, from the URL: {}", parts.join(", ")))
     }
 }
 

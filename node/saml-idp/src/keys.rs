@@ -29,7 +29,7 @@ pub(crate) struct KeySet {
 
 /// No key signs for a service.
 #[derive(Debug, thiserror::Error)]
-#[error("no key signs for it; `castor saml list` shows them")]
+#[error("there is no signing key for it; `castor saml list` shows the keys")]
 pub(crate) struct NoKey;
 
 impl Keys {

@@ -37,7 +37,7 @@ impl Letters for Saml {
         let application = Application::from(application.map_err(|unknown| not_now(&unknown))?);
         let release = self.release(config, &application, visit.user, None);
         let names = release
-            .ok_or_else(|| not_now(&"the user has no name there"))?
+            .ok_or_else(|| not_now(&"the user has no NameID for this SP"))?
             .names;
         let session = began_in(visit.used, visit.session);
         let format = application.issued_format(format);

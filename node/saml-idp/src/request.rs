@@ -31,7 +31,7 @@ use castor_web::pages::{ErrorKind, ServiceInfo};
 /// What stands before the token in `service`.
 const SERVICE: &str = "castor://saml?";
 const CONTEXT: &[u8] = b"saml request";
-const TOO_OLD: &str = "the request of the application is too old; open the application anew";
+const TOO_OLD: &str = "the login request has expired; open the application again";
 /// How far the clock of the node that sealed the request may be ahead, in milliseconds.
 const AHEAD_MS: u64 = 60_000;
 

@@ -215,7 +215,7 @@ impl Saml {
             .not_on_or_after
             .is_some_and(|end| end <= context.date() - skew)
         {
-            return Err(malformed(&"the request to sign out has expired"));
+            return Err(malformed(&"the logout request has expired"));
         }
         Ok(ReceivedLogout {
             application,

@@ -115,7 +115,7 @@ pub(crate) async fn read_post(
         let (kind, text) = match (field("SAMLRequest")?, field("SAMLResponse")?) {
             (Some(text), None) => (Kind::Request, text),
             (None, Some(text)) => (Kind::Response, text),
-            _ => return Err("one of SAMLRequest and SAMLResponse must be there".to_owned()),
+            _ => return Err("either SAMLRequest or SAMLResponse is required".to_owned()),
         };
         let relay_state = field("RelayState")?;
         let beside = (field("SigAlg")?, field("Signature")?);
@@ -146,7 +146,7 @@ pub(crate) async fn read_post(
 impl Saml {
     async fn answer_request(&self, context: &RequestContext<'_>, received: &Received) -> Response {
         if received.kind != Kind::Request {
-            let says = "a response came where a request belongs";
+            let says = "expected SAMLRequest, not SAMLResponse";
             return refuse_malformed(context, says, &received.message);
         }
         let root = match read(&received.message, &Limits::MESSAGE) {

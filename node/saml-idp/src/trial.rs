@@ -18,7 +18,7 @@ use castor_services::user_view::UserView;
 use castor_services::{RegisteredService, Registry};
 
 /// Stands for a name that each session has anew.
-const RANDOM: &str = "another one for each session";
+const RANDOM: &str = "different for each session";
 
 impl Saml {
     /// Asks a metadata query server about a service that nobody has come from yet, as a login would.

@@ -162,7 +162,7 @@ impl Recipient {
 pub enum Error {
     #[error("only a certificate with an RSA key can encrypt")]
     NotRsa,
-    #[error("the service lists no way to encrypt a key that is supported")]
+    #[error("the SP lists no supported key transport algorithm")]
     Transport,
     #[error("encrypting failed")]
     Encrypting,

@@ -104,7 +104,8 @@ pub enum UnknownCause {
     TooLarge,
     /// The IdP sent a link in place of the values.
     #[error(
-        "the IdP sent a link in place of its values; let it send only the groups that are assigned to Castor"
+        "the IdP sent a link in place of its values; configure it to send only the groups that \
+         are assigned to Castor"
     )]
     Withheld,
     /// An optional source did not answer.

@@ -97,8 +97,7 @@ impl Copies {
         // Also when a copy has failed: it tells what became of all the others.
         let listed = self.list(&before.missing(&self.of).files);
         if let Err(error) = copied.and(listed) {
-            tracing::warn!(place = %self.place.display(), %error, "after a restart this node will not know which \
-                definitions are missing");
+            tracing::warn!(place = %self.place.display(), %error, "cannot save the list of missing definitions, so this node will lose it at a restart");
         }
     }
 

@@ -98,20 +98,20 @@ impl fmt::Display for Demand {
             ids => write!(f, "{}, because ", ids.join(" or "))?,
         }
         match self.why {
-            Why::Definition => f.write_str("the definition demands it"),
-            Why::General => f.write_str("factors.demanded_of means this person"),
-            Why::Bypass => f.write_str("the definition asks nobody (bypassEnabled)"),
+            Why::Definition => f.write_str("the definition requires it"),
+            Why::General => f.write_str("factors.demanded_of matches this user"),
+            Why::Bypass => f.write_str("the definition bypasses MFA for all users (bypassEnabled)"),
             Why::LetOff => {
-                f.write_str("the definition lets this person off (bypassPrincipalAttributeName)")
+                f.write_str("the definition exempts this user (bypassPrincipalAttributeName)")
             }
             Why::Later(from) => write!(
                 f,
-                "factors.demanded_of counts from {} on (factors.demanded_from)",
+                "factors.demanded_of applies from {} (factors.demanded_from)",
                 clock::stamp(from)
             ),
-            Why::Network => f.write_str("the address is in factors.exempt_networks"),
+            Why::Network => f.write_str("the IP address is in factors.exempt_networks"),
             Why::Protocol => f.write_str("the protocol is in factors.exempt_protocols"),
-            Why::Nothing => f.write_str("no rule means this person"),
+            Why::Nothing => f.write_str("no rule matches this user"),
         }
     }
 }

@@ -114,7 +114,7 @@ impl Generations {
         for service in ends.keys() {
             tracing::info!(
                 service,
-                "a service is disabled or deleted, so its tokens have ended"
+                "a service was disabled or deleted, so its tokens are revoked"
             );
         }
         self.merge(&ends);

@@ -50,10 +50,12 @@ pub struct Snapshot {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Uncovered {
     /// No definition covers it.
-    #[error("no definition covers it")]
+    #[error("no service definition matches")]
     Unknown,
     /// It cannot be decided.
-    #[error("the serviceId of definition {0} cannot be decided for it within its bounds")]
+    #[error(
+        "the serviceId of definition {0} cannot be evaluated for it within the matching limits"
+    )]
     TooHard(i64),
     /// Too many patterns would have to be tried.
     #[error(
@@ -62,8 +64,8 @@ pub enum Uncovered {
     TooMany,
     /// A definition that is not in force for this protocol covers it.
     #[error(
-        "definition {aside} covers it but is not in force here, and the next one, {wider}, is wider: repair or remove \
-         {aside}, or write a definition that is as narrow"
+        "definition {aside} matches but is not active, and the next match, {wider}, is broader: \
+         repair or remove {aside}, or add an equally specific definition"
     )]
     Aside {
         /// The definition that is not in force.
@@ -73,21 +75,23 @@ pub enum Uncovered {
     },
     /// The definition that covers it is not in force for this protocol.
     #[error(
-        "definition {0} covers it but is not in force here: it is for another protocol, or wrong, as `castor services \
-         check` says"
+        "definition {0} matches but is not active: it is invalid or for another protocol; run \
+         `castor services check`"
     )]
     Skipped(i64),
     /// The definition that covers it is for several hosts, and the URLs of a broken definition are
     /// unknown.
     #[error(
-        "definition {0} covers more than one host or entity id, and such definitions are switched off, because a file in \
-         services.folder cannot be read and may be stricter: repair or remove that file"
+        "definition {0} matches more than one host or entity id, and such definitions are \
+         disabled, because a file in services.folder cannot be read and may be stricter: repair \
+         or remove that file"
     )]
     Blind(i64),
     /// Written as servers read it, the URL belongs to another definition.
     #[error(
-        "definition {found} covers it as it is spelled, but definition {other} covers it as servers read it: host in \
-         lower case, no default port, path decoded, slashes instead of backslashes, no empty segments"
+        "definition {found} matches the URL as written, but definition {other} matches its \
+         normalized form: host in lower case, no default port, path decoded, slashes instead of \
+         backslashes, no empty segments"
     )]
     Spelling {
         /// The definition for this spelling.

@@ -101,25 +101,29 @@ impl fmt::Display for TrialRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Broken => f.write_str(
-                "its definition is refused, so nobody gets in: `castor services check` says why",
+                "its definition is invalid, so no user can log in: run `castor services check`",
             ),
             Self::Disabled => f.write_str("it is disabled"),
             Self::Closed => f.write_str(
-                "it is closed at this time, or open only to requests with a certain address or header",
+                "it is closed at this time, or restricted to certain IP addresses or headers",
             ),
             Self::Unknown => f.write_str(
-                "nobody of this name can sign in with the users file; `castor accounts test NAME --service URL` asks \
-                 directories, too",
+                "no user of this name in the users file can log in; `castor accounts test NAME \
+                 --service URL` also searches directories",
             ),
             Self::Handler(handler) => {
-                write!(f, "it does not admit people of the handler {handler}")
+                write!(f, "it does not allow users of the handler {handler}")
             }
             Self::Password => f.write_str(
-                "it takes no password, only other providers (`exclusive` in its delegatedAuthenticationPolicy); try `castor \
-                 accounts test --upstream NAME --service URL`",
+                "it allows only external IdPs, not passwords (`exclusive` in its \
+                 delegatedAuthenticationPolicy); try `castor accounts test --upstream NAME \
+                 --service URL`",
             ),
             Self::Provider(name) => {
-                write!(f, "its delegatedAuthenticationPolicy does not allow the provider {name}")
+                write!(
+                    f,
+                    "its delegatedAuthenticationPolicy does not allow the IdP {name}"
+                )
             }
             Self::Rules(rules) => f.write_str(&rules.join("; ")),
         }
@@ -162,7 +166,8 @@ pub fn at_provider(
         && told.attributes.is_none()
     {
         // Without the metadata, even the name would be another one than at a sign-in.
-        let says = "no running node has the metadata of this service, and a key to answer it: check the entity id, and `castor saml list`";
+        let says = "no running node has both this SP's metadata and a signing key: check the \
+                    entity id, and run `castor saml list`";
         person
             .refused
             .get_or_insert_with(|| TrialRefusal::Rules(vec![says.to_owned()]));

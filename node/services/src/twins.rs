@@ -151,7 +151,8 @@ impl Making {
                 && !wins(one, other)
             {
                 return Err(format!(
-                    "{} (definition {}): somebody is making {} (definition {}) for {} at this moment",
+                    "{} (definition {}): {} (definition {}) is being created for {} at the same \
+                     time",
                     one.name, one.key, other.name, other.key, one.entity_id
                 ));
             }
@@ -180,7 +181,8 @@ pub fn find(before: &[Single], changed: &HashSet<String>, wanted: &[Single]) -> 
         let Single { key, name, .. } = *first.entry(&one.entity_id).or_insert(one);
         if *key != one.key {
             twins.push(format!(
-                "{} (definition {}): {name} (definition {key}) is for {} already: change that one, or delete it first",
+                "{} (definition {}): {name} (definition {key}) already exists for {}: change that \
+                 one, or delete it first",
                 one.name, one.key, one.entity_id
             ));
         }

@@ -33,12 +33,12 @@ const EARLY: SignedDuration = SignedDuration::from_hours(30 * 24);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
     /// A page of the application, for example.
-    #[error("this is not the metadata of an application, or it is damaged: {0}")]
+    #[error("this is not valid SP metadata: {0}")]
     Xml(#[from] xml::Error),
     /// A federation, for example.
     #[error(
-        "this describes {0} entities: take the metadata of the application alone, or write the URL of the whole into \
-         metadataLocation"
+        "this describes {0} entities: use the metadata of the SP alone, or set metadataLocation \
+         to the URL of the aggregate"
     )]
     Several(usize),
     /// It was understood, and cannot be used.
@@ -114,8 +114,8 @@ pub fn ending(until: Timestamp, now: Timestamp) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "the metadata {says} on {day}. It goes on working, but addresses and certificates may change: get the current \
-         metadata of the application"
+        "the metadata {says} on {day}. It still works, but URLs and certificates may change: get \
+         the SP's current metadata"
     ))
 }
 
@@ -239,11 +239,11 @@ mod tests {
         let notes = notes(&read(&ended, now).unwrap(), now);
         assert!(notes[0].contains("ended on 2026-12-20"), "{notes:?}");
         for (text, says) in [
-            ("<html><p>Sign in", "not the metadata of an application"),
+            ("<html><p>Sign in", "not valid SP metadata"),
             ("<html/>", "give SAML 2 metadata"),
             (&group(""), "give SAML 2 metadata"),
             (&group(&format!("{one}{ended}")), "describes 2 entities"),
-            (&entity("a", "", ""), "no service provider"),
+            (&entity("a", "", ""), "not a SAML 2 service provider"),
         ] {
             let error = read(text, now).unwrap_err().to_string();
             assert!(error.contains(says), "{text}: {error}");

@@ -46,7 +46,7 @@ pub fn documents(text: &str) -> Result<Vec<Node>, JsonError> {
             .position(|line| line.trim_start_matches(' ').starts_with('\t'));
         match tab.and_then(|at| u32::try_from(at + 1).ok()) {
             Some(line) if line == error.line || line == error.line + 1 => {
-                wrong(line, "begins with a tab; YAML allows only blanks")
+                wrong(line, "begins with a tab; YAML allows only spaces")
             }
             _ => error,
         }
@@ -130,7 +130,10 @@ impl<'a> Reader<'a> {
                 object(self.members(depth)?, class, line)
             }
             Event::Alias(_) => {
-                return Err(wrong(line, "repeats a value by its name: write it again"));
+                return Err(wrong(
+                    line,
+                    "uses a YAML alias, which is not supported: repeat the value",
+                ));
             }
             _ => return Err(wrong(line, "ends too early")),
         };
@@ -143,7 +146,7 @@ impl<'a> Reader<'a> {
             let (key, line) = match self.next()? {
                 (Event::MappingEnd, _) => return Ok(members),
                 (Event::Scalar(key, _, _, None), line) if key != "<<" => (key.into_owned(), line),
-                (_, line) => return Err(wrong(line, "is no plain name")),
+                (_, line) => return Err(wrong(line, "is not a plain key")),
             };
             let value = self.next()?;
             let node = self.node(value, depth + 1)?;
@@ -166,7 +169,7 @@ fn class_of(tag: Option<&Tag>, line: u32) -> Result<Option<String>, JsonError> {
         Some(tag) if tag.handle.is_empty() => Ok(Some(tag.suffix.clone())),
         Some(_) => Err(wrong(
             line,
-            "has a tag that is no class, such as `!<java.util.HashSet>`",
+            "has a tag that is not a class such as `!<java.util.HashSet>`",
         )),
     }
 }
@@ -193,7 +196,8 @@ fn scalar(text: &str, style: ScalarStyle, line: u32) -> Result<Value, JsonError>
     let is_octal =
         text.len() > 1 && text.starts_with('0') && text.bytes().all(|b| b.is_ascii_digit());
     if is_octal {
-        let says = "has a number with a zero before it, which YAML reads as octal: leave the zero out, or put it in quotes";
+        let says = "has a number with a leading zero, which YAML reads as octal: remove the zero, \
+                    or put the number in quotes";
         return Err(wrong(line, says));
     }
     Ok(match text {

@@ -22,7 +22,7 @@ use crate::{KeyKind, Numbers, PublicKey};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// It is another text, perhaps a certificate.
-    #[error("this is no PEM text with a private key")]
+    #[error("not a private key in PEM format")]
     NoKey,
     /// Nobody could type the passphrase when a node starts.
     #[error("the private key has a passphrase; remove it: openssl pkey -in KEY -out PLAIN-KEY")]

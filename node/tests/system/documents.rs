@@ -171,8 +171,9 @@ fn connect(demo: &Demo, node: usize, name: &str) -> String {
 
 /// Waits until every node names both definitions of an application, and counts the older one.
 fn until_both_are_named(demo: &Demo, [older, newer]: &[String; 2]) {
-    let expected =
-        format!("The oldest counts, Older (definition {older}): delete Newer (definition {newer})");
+    let expected = format!(
+        "the oldest, Older (definition {older}), is used: delete Newer (definition {newer})"
+    );
     wait::until(&expected, READY_LIMIT, || {
         let is_named = |node| run(demo, node, &["saml", "list", "--json"]).contains(&expected);
         (0..3).all(is_named).then_some(())

@@ -91,7 +91,7 @@ impl<'a> Calls<'a> {
         headers.insert(header::ACCEPT, HeaderValue::from_static(accept));
         if let Some(text) = question.authorization {
             let value = HeaderValue::try_from(text);
-            let mut value = value.map_err(|_| invalid("a token has impossible characters"))?;
+            let mut value = value.map_err(|_| invalid("a token contains invalid characters"))?;
             value.set_sensitive(true);
             headers.insert(header::AUTHORIZATION, value);
         }
@@ -103,9 +103,10 @@ impl<'a> Calls<'a> {
             Err(CallError::Private(_)) => Err(invalid(format!(
                 "{host} is in a private network; add that to outbound.private_networks"
             ))),
-            Err(error @ CallError::Tls(..)) => Err(Cause::Silent.because(format!(
-                "{error}; an authority of your own belongs in outbound.ca_file"
-            ))),
+            Err(error @ CallError::Tls(..)) => {
+                Err(Cause::Silent
+                    .because(format!("{error}; for a private CA, set outbound.ca_file")))
+            }
             Err(error @ (CallError::Connect(..) | CallError::Name(_))) => {
                 Err(Cause::Silent.because(format!("{error}; behind a proxy, set outbound.proxy")))
             }
@@ -118,7 +119,10 @@ impl<'a> Calls<'a> {
         let answer = self.ask(question).await?;
         match answer.status.is_success() {
             true => Ok(String::from_utf8_lossy(&answer.body).into_owned()),
-            false => Err(invalid(format!("{what}: the answer is {}", answer.status))),
+            false => Err(invalid(format!(
+                "{what}: the response is {}",
+                answer.status
+            ))),
         }
     }
 
@@ -130,11 +134,8 @@ impl<'a> Calls<'a> {
     ) -> Result<T, Failure> {
         let text = self.text(what, question).await?;
         // The parser's message could repeat a part of a token.
-        serde_json::from_str(&text).map_err(|_| {
-            invalid(format!(
-                "{what}: the answer is not the JSON that is expected"
-            ))
-        })
+        serde_json::from_str(&text)
+            .map_err(|_| invalid(format!("{what}: the response is not the expected JSON")))
     }
 
     /// Exchanges a code of OAuth 2 for tokens.
@@ -149,7 +150,7 @@ impl<'a> Calls<'a> {
             return match answer.status.is_success() && !body.is_empty() {
                 true => Ok(body),
                 false => Err(invalid(format!(
-                    "no tokens: the answer is {}",
+                    "no tokens: the response is {}",
                     answer.status
                 ))),
             };
@@ -157,10 +158,10 @@ impl<'a> Calls<'a> {
         let says = format!("{error} {}", text("error_description").unwrap_or_default());
         Err(match error {
             "invalid_grant" | "bad_verification_code" => {
-                Cause::Lost.because(format!("the provider does not take its code: {says}"))
+                Cause::Lost.because(format!("the IdP rejected the authorization code: {says}"))
             }
             _ => invalid(format!(
-                "no tokens; compare client id and secret with those at the provider: {says}"
+                "no tokens; compare client id and secret with those at the IdP: {says}"
             )),
         })
     }

@@ -46,7 +46,8 @@ impl Cas {
         message: &Message<'_>,
     ) -> Result<Claims, Failure> {
         let ticket = message.one("ticket").filter(|it| it.len() <= TICKET_MAX);
-        let ticket = ticket.ok_or_else(|| Cause::Cancelled.because("the answer has no ticket"))?;
+        let ticket =
+            ticket.ok_or_else(|| Cause::Cancelled.because("the response has no ticket"))?;
         let path = match self.0.version {
             2 => "/serviceValidate",
             _ => "/p3/serviceValidate",
@@ -100,7 +101,7 @@ fn read(root: &Element) -> Result<Attributes, Failure> {
     let only = parts
         .next()
         .filter(|_| root.is(CAS, "serviceResponse") && parts.next().is_none());
-    let answer = only.ok_or_else(|| invalid("the answer is no serviceResponse of CAS"))?;
+    let answer = only.ok_or_else(|| invalid("the response is not a CAS serviceResponse"))?;
     if !answer.is(CAS, "authenticationSuccess") {
         // Its text repeats the ticket.
         let code = answer.attribute("code").unwrap_or_default();
@@ -108,7 +109,7 @@ fn read(root: &Element) -> Result<Attributes, Failure> {
             "INVALID_TICKET" => Cause::Lost,
             _ => Cause::Refused,
         };
-        let says = format!("the server does not take its ticket: {code}");
+        let says = format!("the CAS server rejected the ticket: {code}");
         return Err(cause.because(says).showing(code));
     }
     let user = answer.required(CAS, USER).and_then(Element::text);

@@ -134,7 +134,7 @@ impl<T> Fetched<T> {
 
 /// The failure of a provider that has not answered in time.
 pub(crate) fn unfinished() -> Failure {
-    Cause::Silent.because("the provider did not answer in time")
+    Cause::Silent.because("the IdP did not respond in time")
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ impl GitHub {
         };
         let tokens = calls.tokens(question).await?;
         let token = tokens.get("access_token").and_then(Value::as_str);
-        let token = token.ok_or_else(|| invalid("the provider gave no token"))?;
+        let token = token.ok_or_else(|| invalid("the IdP returned no token"))?;
         let bearer = Zeroizing::new(format!("Bearer {token}"));
         let url = format!("{}/user", self.api);
         let mut user: Map<String, Value> =
@@ -136,7 +136,7 @@ impl GitHub {
                 .await?;
             let addresses: Vec<Address> = serde_json::from_slice(&answer.body).map_err(|_| {
                 invalid(format!(
-                    "/user/emails: the answer is {}, without addresses",
+                    "/user/emails: the response is {}, without email addresses",
                     answer.status
                 ))
             })?;

@@ -24,8 +24,9 @@ fn only<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Failu
     let mut values = headers.get_all(name).iter();
     let first = values.next();
     if values.next().is_some() {
-        let says =
-            format!("the header {name} is there several times; let the proxy set it, not add it");
+        let says = format!(
+            "the header {name} is repeated; configure the reverse proxy to set it, not append it"
+        );
         return Err(invalid(says));
     }
     let text = first.and_then(|value| std::str::from_utf8(value.as_bytes()).ok());
@@ -55,12 +56,12 @@ impl Header {
         message: &Message<'_>,
     ) -> Result<Claims, Failure> {
         let Some((headers, peer)) = message.connection else {
-            return Err(invalid("headers count only at /login/NAME"));
+            return Err(invalid("header authentication works only at /login/NAME"));
         };
         let mut proxies = self.settings.proxies.iter();
         if let Some(peer) = peer.filter(|peer| !proxies.any(|proxy| proxy.contains(*peer))) {
             return Err(invalid(format!(
-                "header.proxies: the request came from {peer}, which is not among them"
+                "header.proxies: the request came from {peer}, which is not listed"
             )));
         }
         let sent = only(headers, SECRET_HEADER)?.map(|sent| blake3::hash(sent.as_bytes()));

@@ -84,13 +84,12 @@ impl Provider {
                 let count = values.iter().filter(|value| !value.is_empty()).count();
                 let scopes = match settings.protocol() {
                     Some(Protocol::Saml(_)) => {
-                        "; a value counts only with a scope that the provider's metadata has, where it has any"
+                        "; if the IdP's metadata lists scopes, values with other scopes are \
+                         ignored"
                     }
                     _ => "",
                 };
-                let says = format!(
-                    "user: the provider has sent {count} values of {user}, not one{scopes}"
-                );
+                let says = format!("user: the IdP sent {count} values of {user}, not one{scopes}");
                 return Err(Cause::Missing.because(says).showing(user));
             }
         };
@@ -99,11 +98,11 @@ impl Provider {
         let is_odd = |c: char| c.is_control() || c.is_whitespace() && c != ' ';
         if value.len() > NAME_MAX || value.trim() != value || value.contains(is_odd) {
             return refuse(format!(
-                "user: {user} is too long, or has impossible characters"
+                "user: {user} is too long, or contains invalid characters"
             ));
         }
         if settings.names_by_mail() && claims.is_mail_unverified {
-            return refuse("user: the provider has not verified the mail address".to_owned());
+            return refuse("user: the IdP has not verified the email address".to_owned());
         }
         let value = match settings.lower_case {
             // Unicode would turn the sign for kelvin into `k`.
@@ -121,16 +120,16 @@ impl Provider {
             } else {
                 user
             };
-            return refuse(format!("domains: {claim} is not in one of them"));
+            return refuse(format!("domains: {claim} is not in a listed domain"));
         }
         for (name, wanted) in &settings.require {
             if claims.withholds(name) {
                 return refuse(format!(
-                    "require: the provider sent a link in place of the values of {name}"
+                    "require: the IdP sent a link in place of the values of {name}"
                 ));
             }
             if !claims.values(name).iter().any(|one| wanted.contains(one)) {
-                return refuse(format!("require: {name} has none of the values"));
+                return refuse(format!("require: {name} has none of the required values"));
             }
         }
         let matched = self.pattern.as_ref().map_or(Some(&*value), |pattern| {
@@ -172,7 +171,7 @@ impl Provider {
             .owner_of(name)
             .map(|owner| &owner.name);
         if owner != Some(&self.settings.name) {
-            return Err(Cause::NotAllowed.because("the name belongs to another provider"));
+            return Err(Cause::NotAllowed.because("the user name belongs to another IdP"));
         }
         // Operators' commands take a name for the same without one of the own domains, and federations get it with one.
         let mut spellings = vec![name, config.authn.user_name(name)];
@@ -190,11 +189,12 @@ impl Provider {
             match people.has_name(spelling).await {
                 Some(false) => {}
                 Some(true) => {
-                    let says = "the name is that of an account here, and account is \"none\"";
+                    let says = "the user name belongs to a local account, and account is \"none\"";
                     return Err(Cause::NameTaken.because(says));
                 }
                 None => {
-                    let says = "a directory does not answer or cannot be searched, so the name may be that of an account";
+                    let says = "a directory does not answer or cannot be searched, so the user \
+                                name may belong to a local account";
                     return Err(Cause::NotNow.because(says));
                 }
             }
@@ -253,10 +253,10 @@ async fn account(name: &str, people: &Chain) -> Result<Admitted, Failure> {
     match people.admit(name).await {
         Admission::Yes(found) => Ok(*found),
         Admission::No(Rejection::UnknownUser) => Err(Cause::NoAccount.because(
-            "no account has the name; a directory finds people only with bind_dn or anonymous searches",
+            "no account has this user name; directory lookups need bind_dn or anonymous search",
         )),
         Admission::No(rejection) => {
-            let says = format!("the account may not sign in: {}", rejection.as_str());
+            let says = format!("the account may not log in: {}", rejection.as_str());
             Err(Cause::Disabled.because(says))
         }
         Admission::NotNow => Err(Cause::NotNow.because("a directory does not answer")),

@@ -87,7 +87,7 @@ impl Upstreams {
     pub fn new(providers: Vec<Arc<Provider>>, registry: &Registry) -> prometheus::Result<Self> {
         let sign_ins = Opts::new(
             "castor_upstream_sign_ins_total",
-            "Sign-ins at other providers, by provider and outcome (begun, accepted, or why not).",
+            "Logins at external IdPs, excluding test logins.",
         );
         let sign_ins = IntCounterVec::new(sign_ins, &["provider", "outcome"])?;
         registry.register(Box::new(sign_ins.clone()))?;
@@ -102,11 +102,11 @@ impl Upstreams {
             sign_ins,
             fetched: gauge(
                 "castor_upstream_metadata_fetched_timestamp_seconds",
-                "When this node last fetched the metadata or the keys of another provider; 0 if it never could.",
+                "Last fetch of the IdP's metadata or keys; 0 if never.",
             )?,
             certificate_ends: gauge(
                 "castor_upstream_certificate_expiry_timestamp_seconds",
-                "When the last certificate in the metadata of another provider ends.",
+                "Latest certificate expiry in the IdP's SAML metadata; absent for a federation.",
             )?,
         })))
     }

@@ -48,7 +48,7 @@ pub(crate) fn code<'a>(message: &Message<'a>) -> Result<&'a str, Failure> {
     let Some(error) = message.one("error") else {
         return message
             .one("code")
-            .ok_or_else(|| invalid("the answer has no code"));
+            .ok_or_else(|| invalid("the response has no code"));
     };
     let words = message.one("error_description").unwrap_or(error);
     let cause = match error {
@@ -67,7 +67,7 @@ pub(crate) fn code<'a>(message: &Message<'a>) -> Result<&'a str, Failure> {
         }
         _ => Cause::Refused,
     };
-    let failure = cause.because(format!("the provider says {error}: {words}"));
+    let failure = cause.because(format!("the IdP returned {error}: {words}"));
     Err(failure.showing(words))
 }
 
@@ -115,18 +115,19 @@ impl Oidc {
         let document: Discovered = calls.json(&format!("oidc.{key}: {url}"), question).await?;
         if !document.is_of(issuer) {
             let says = format!(
-                "oidc.issuer: the provider calls itself {}; write that, if it is the right one",
+                "oidc.issuer: the IdP reports the issuer {}; use that value if it is the right IdP",
                 document.issuer
             );
             return Err(invalid(says));
         }
         if document.issuer.contains(ANY_TENANT) && self.settings.tenants.is_empty() {
             return Err(invalid(
-                "oidc.tenants: anybody can have a tenant of this issuer; list the ids of those that count",
+                "oidc.tenants: anyone can create a tenant at this issuer; list the allowed tenant \
+                 ids",
             ));
         }
         if let Some(url) = document.addresses().find(|url| !is_protected(url)) {
-            let says = format!("the discovery document has an address without https: {url}");
+            let says = format!("the discovery document has a URL without https: {url}");
             return Err(invalid(says));
         }
         let keys = calls.text("its keys", self.question(&document.jwks_uri));
@@ -199,14 +200,14 @@ impl Oidc {
         };
         let code = code(message)?;
         if !is_own {
-            return Err(invalid("the answer names another issuer, or none"));
+            return Err(invalid("the response has a different issuer, or none"));
         }
         let redirect_uri = provider.return_url(calls.base);
         let tokens = self
             .redeem(calls, document, [code, &redirect_uri, &request.secret])
             .await?;
         let token = |name| tokens.get(name).and_then(Value::as_str);
-        let id_token = token("id_token").ok_or_else(|| invalid("the provider gave no id token"))?;
+        let id_token = token("id_token").ok_or_else(|| invalid("the IdP returned no ID token"))?;
         let nonce = nonce(request);
         let check = |expected: &Expected<'_>| expected.id_token(id_token, Some(&nonce));
         let signed = self.verified(provider, calls, check).await?;
@@ -240,7 +241,7 @@ impl Oidc {
         // A private account at Google can have any verified address.
         let is_of_domain = || claims.values("hd").iter().any(|it| provider.has_domain(it));
         if document.issuer == GOOGLE && !provider.settings.domains.is_empty() && !is_of_domain() {
-            return Err(Cause::NotAllowed.because("domains: the claim hd is not one of them"));
+            return Err(Cause::NotAllowed.because("domains: the claim hd is not a listed domain"));
         }
         Ok(claims)
     }
@@ -301,7 +302,7 @@ impl Oidc {
         }
         // The parser's message could repeat a claim.
         serde_json::from_str(&text)
-            .map_err(|_| invalid("userinfo: the answer is not the JSON that is expected"))
+            .map_err(|_| invalid("userinfo: the response is not the expected JSON"))
     }
 
     /// Runs a check of a token, and once more with newer keys if it names an unknown one.
@@ -383,7 +384,7 @@ fn add_userinfo(
     subject: &str,
 ) -> Result<(), Failure> {
     if more.get("sub").and_then(Value::as_str) != Some(subject) {
-        return Err(invalid("userinfo is about somebody else"));
+        return Err(invalid("userinfo is for another user"));
     }
     let mut more = attributes(more);
     // What it has verified is its own address, which may not be that of the token.

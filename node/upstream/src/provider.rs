@@ -254,7 +254,8 @@ impl Provider {
             .or(self.settings.counts_as_fresh.then_some(calls.now));
         match request.force && !self.is_fresh(request, &claims) {
             true => Err(Cause::NotFresh.because(
-                "the provider was asked for a new sign-in, and its answer has an older time, or none; see counts_as_fresh",
+                "the IdP was asked to reauthenticate the user, but its response has an older \
+                 authentication time, or none; see counts_as_fresh",
             )),
             false => Ok(claims),
         }
@@ -289,7 +290,7 @@ impl Provider {
         };
         let log = |failure: &Failure| {
             let (provider, why) = (self.name(), &failure.detail);
-            tracing::warn!(provider, why, "nobody can be signed out at a provider");
+            tracing::warn!(provider, why, "cannot log the user out of an external IdP");
         };
         hop.inspect_err(log).ok().flatten()
     }
@@ -309,7 +310,7 @@ impl Provider {
             Speaker::Saml(saml) => in_time(saml.logout(self, calls, message, id)).await,
             Speaker::Cas(_) => Cas::logout(self, message),
             Speaker::GitHub(_) | Speaker::Header(_) => {
-                Err(invalid("this provider ends no sessions"))
+                Err(invalid("this IdP does not support logout requests"))
             }
         }
     }
@@ -365,7 +366,7 @@ impl Provider {
             tracing::warn!(
                 provider,
                 why,
-                "what a provider publishes cannot be fetched or used"
+                "cannot fetch or use the metadata or keys of an external IdP"
             );
         }
     }

@@ -54,23 +54,22 @@ impl DatabaseAddress {
             ))
         };
         let Some(parts) = Url::parse(url) else {
-            return wrong("is no address of a database: give one");
+            return wrong("is not a valid URL: use a database URL");
         };
         let (scheme, rest) = (parts.scheme(), parts.without_scheme());
         if !["postgresql", "postgres", "mysql", "mariadb"].contains(&scheme) {
-            return wrong(
-                "begins with neither postgresql:// nor mysql://: other databases cannot be asked; give one",
-            );
+            return wrong("has an unsupported scheme: use a postgresql:// or mysql:// URL");
         }
         // Not the authority alone: a password may contain a slash.
         let account = rest.split_once('@').map(|(account, _)| account);
         if account.is_some_and(|account| account.contains(':')) || rest.contains("password=") {
             return wrong(
-                "has a password in it: write that into password_file, and leave only the user",
+                "contains a password: move it to password_file, and use a URL with only the user \
+                 name",
             );
         }
         if account.is_none_or(str::is_empty) {
-            return wrong("names no user: put one before the host");
+            return wrong("has no user name: put one before the host");
         }
         let password = match &settings.password_file {
             Some(path) => Some(secret(path).map_err(|says| format!("password_file: {says}"))?),
@@ -115,7 +114,7 @@ impl DatabaseAddress {
             }
         };
         let is_allowed = (settings.tls || is_local).then_some(place);
-        is_allowed.ok_or_else(|| "tls: can be false for a database of this machine only".to_owned())
+        is_allowed.ok_or_else(|| "tls: can be false only for a database on this host".to_owned())
     }
 
     /// Connects to the first address that answers. The certificate must have the name nevertheless.
@@ -340,22 +339,25 @@ impl Connections {
             Gauge::with_opts(opts).expect("a valid name")
         };
         let gauges = [
-            gauge("castor_database_connections", "Connections to a database."),
+            gauge(
+                "castor_database_connections",
+                "Connections to the database.",
+            ),
             gauge(
                 "castor_database_connections_idle",
-                "Connections to a database that nobody uses now.",
+                "Idle connections to the database.",
             ),
             gauge(
                 "castor_database_waiting",
-                "Who waits for a connection to a database.",
+                "Requests waiting for a connection to the database.",
             ),
             gauge(
                 "castor_database_timeouts",
-                "Times that somebody waited for a connection in vain.",
+                "Connection pool timeouts since startup.",
             ),
             gauge(
                 "castor_database_failures",
-                "Connections to a database that could not be made.",
+                "Failed connections since startup.",
             ),
         ];
         Self {

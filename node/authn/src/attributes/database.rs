@@ -192,8 +192,9 @@ fn pair(row: &Attributes, name: &str, value: &str) -> Result<Attributes, String>
     let column = |wanted: &str| {
         let mut row = row.iter();
         let found = row.find(|(name, _)| name.eq_ignore_ascii_case(wanted));
-        let missing =
-            || format!("the query gives no column {wanted:?}: check name_column and value_column");
+        let missing = || {
+            format!("the query returns no column {wanted:?}: check name_column and value_column")
+        };
         found.map(|(_, values)| values).ok_or_else(missing)
     };
     let (names, values) = (column(name)?, column(value)?);
@@ -232,9 +233,15 @@ fn columns_of_row(row: &MySqlRow) -> Result<Attributes, String> {
         }
         let kind = raw.type_info();
         let text = match kind.name() {
-            "FLOAT" => row.try_get::<f32, _>(place).map(|number| number.to_string()),
-            "DOUBLE" => row.try_get::<f64, _>(place).map(|number| number.to_string()),
-            "YEAR" => row.try_get_unchecked::<u16, _>(place).map(|year| year.to_string()),
+            "FLOAT" => row
+                .try_get::<f32, _>(place)
+                .map(|number| number.to_string()),
+            "DOUBLE" => row
+                .try_get::<f64, _>(place)
+                .map(|number| number.to_string()),
+            "YEAR" => row
+                .try_get_unchecked::<u16, _>(place)
+                .map(|year| year.to_string()),
             kind if kind.ends_with("UNSIGNED") => {
                 let number = row.try_get_unchecked::<u64, _>(place);
                 number.map(|number| number.to_string())
@@ -245,7 +252,8 @@ fn columns_of_row(row: &MySqlRow) -> Result<Attributes, String> {
             }
             "DATE" | "TIME" | "DATETIME" | "TIMESTAMP" | "BIT" | "GEOMETRY" | "VECTOR" => {
                 return Err(format!(
-                    "column {name} is no text but a {}: write CAST({name} AS CHAR) AS {name} in the query",
+                    "column {name} has type {}, not text: write CAST({name} AS CHAR) AS {name} in \
+                     the query",
                     kind.name()
                 ));
             }

@@ -157,13 +157,17 @@ impl Content {
             Some(Value::Object(attributes)) => {
                 for (name, value) in attributes {
                     let Some(values) = texts(value).filter(|_| !name.is_empty()) else {
-                        mistakes.push(format!("`{name}` must be a named text, whole number, true, false, or a list of these"));
+                        mistakes.push(format!(
+                            "`{name}` must have a non-empty name, and a string, \
+                                               integer, boolean or a list of these as its value"
+                        ));
                         continue;
                     };
                     let size = name.len() + values.iter().map(String::len).sum::<usize>();
                     if bytes + size > SESSION_ATTRIBUTES_MAX {
                         mistakes.push(format!(
-                            "`{name}` does not fit: a user can have {SESSION_ATTRIBUTES_MAX} bytes"
+                            "`{name}` is too large: a user's attributes are limited to \
+                             {SESSION_ATTRIBUTES_MAX} bytes"
                         ));
                     } else if !values.is_empty() {
                         bytes += size;

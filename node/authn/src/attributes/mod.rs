@@ -221,7 +221,7 @@ impl Source {
         };
         let since = *silent_since();
         if self.is_optional && since.is_some_and(|since| since.elapsed() < SILENT) {
-            return Err("did not answer a moment ago".to_owned());
+            return Err("skipped because it failed a moment ago".to_owned());
         }
         let found = self.ask(person).await;
         *silent_since() = found.is_err().then(clock::monotonic);
@@ -293,7 +293,7 @@ impl Sources {
     ) -> Result<Self, prometheus::Error> {
         let opts = Opts::new(
             "castor_attributes_looked_up_total",
-            "Times that a source was asked what it knows of somebody, by outcome (found, nothing, failed).",
+            "Attribute lookups: `found`, `nothing`, `failed`.",
         );
         let looked = IntCounterVec::new(opts, &["source", "outcome"])?;
         metrics.register(Box::new(looked.clone()))?;
@@ -330,7 +330,7 @@ impl Sources {
                     tracing::warn!(
                         source = source.name,
                         error,
-                        "a user signs in without the attributes of this source"
+                        "a user is logging in without the attributes of this source"
                     );
                     missing.push(source.describe_incomplete(false));
                 }
@@ -338,7 +338,8 @@ impl Sources {
                     tracing::error!(
                         source = source.name,
                         error,
-                        "a source of attributes failed, so users cannot sign in; with optional = true they can"
+                        "an attribute source failed, so users cannot log in; set optional = true \
+                         to allow logins without it"
                     );
                     return None;
                 }

@@ -51,14 +51,15 @@ impl Query {
                 && let Some(name) = names.find_map(placeholder)
             {
                 return Err(format!(
-                    "{{{name}}} stands between quotes: leave them out, it is put in as a value"
+                    "{{{name}}} is in quotes: remove them, because it is passed as a bound \
+                     parameter"
                 ));
             }
             sql.push_str(part);
             rest = after;
         }
         if parameters.is_empty() {
-            return Err("has no {user}: it would find the same for everybody".to_owned());
+            return Err("has no {user}: it would return the same rows for every user".to_owned());
         }
         Ok(Self { sql, parameters })
     }
@@ -266,9 +267,9 @@ mod tests {
         for (text, says) in [
             ("SELECT 1", "has no {user}"),
             ("SELECT 1 -- {user}", "has no {user}"),
-            ("SELECT 1 WHERE a = '{user}'", "between quotes"),
-            ("SELECT 1 WHERE a = \"{user}\"", "between quotes"),
-            ("SELECT 1 WHERE a LIKE '%{user}%'", "between quotes"),
+            ("SELECT 1 WHERE a = '{user}'", "is in quotes"),
+            ("SELECT 1 WHERE a = \"{user}\"", "is in quotes"),
+            ("SELECT 1 WHERE a LIKE '%{user}%'", "is in quotes"),
         ] {
             let error = parse(text).unwrap_err();
             assert!(error.contains(says), "{error}");

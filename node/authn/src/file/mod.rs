@@ -279,7 +279,7 @@ impl FileAuthenticator {
     /// The mistakes in the file. All valid entries are in force; if there is none, the previous file stays in force.
     pub fn reload(&self) -> Result<usize, UsersError> {
         let users = load(&self.path, Some(&self.users.load_full()), &self.rng);
-        let refused = |error| UsersError(format!("{error}; the old content stays in force"));
+        let refused = |error| UsersError(format!("{error}; the previous content stays in use"));
         let users = Arc::new(users.map_err(refused)?);
         self.users.store(Arc::clone(&users));
         self.roll.compare(&users);
@@ -479,7 +479,7 @@ fn warn_if_open_to_all(path: &Path) {
     if open {
         tracing::warn!(
             path = %path.display(),
-            "every user of this machine can read the users file; set mode 0640"
+            "the users file is world-readable; set mode 0640"
         );
     }
 }
@@ -504,7 +504,8 @@ fn parse(text: &str, previous: Option<&Users>, rng: &Rng) -> Result<Users, Mista
             kept.clear();
         } else {
             let says = format!(
-                "the file ends within this entry; the old content stays in force from here on, for {} of the users",
+                "the file is truncated in this entry; the previous content stays in use from here \
+                 on, for {} of the users",
                 kept.len()
             );
             mistakes.push(Mistake { line, says });
@@ -551,7 +552,7 @@ fn collect_users(
         if let Some(id) = &entry.id
             && !ids.insert(id.clone())
         {
-            let says = "another user has the same `id`: give each person their own; here it does not count";
+            let says = "another user has the same `id`, so it is ignored here: give each user a unique one";
             mistakes.push(Mistake {
                 line,
                 says: says.to_owned(),
@@ -562,7 +563,7 @@ fn collect_users(
             Ok(user) => match by_name.get_mut(&name) {
                 Some(first) => {
                     let says =
-                        "this user name is in the file twice; the first table counts".to_owned();
+                        "this user name is in the file twice; the first entry is used".to_owned();
                     mistakes.push(Mistake { line, says });
                     first.disabled |= disabled;
                 }
@@ -589,8 +590,8 @@ fn user(entry: Entry) -> Result<User, Mistake> {
     let wrong = |line: usize, says: String| Mistake { line, says };
     let name = entry.name;
     if Credential::new(&name, "x").map_or(true, |typed| typed.username() != name) {
-        let says = "nobody can type this user name: it is empty or too long, begins or ends with a blank, or has \
-                    control characters";
+        let says = "invalid user name: it is empty or too long, begins or ends with a space, or \
+                    has control characters";
         return Err(wrong(entry.line, says.to_owned()));
     }
     if entry

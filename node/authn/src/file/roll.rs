@@ -108,7 +108,8 @@ impl Roll {
             Ok(None) => {}
             Err(error) => {
                 let place = place.display();
-                tracing::warn!(%place, %error, "it is not known who was in the users file before this start");
+                tracing::warn!(%place, %error, "cannot read the saved list of users, so changes \
+                    to the users file before this start are unknown");
             }
         }
         inside.place = Some(place);
@@ -228,7 +229,8 @@ impl Inside {
         let folder = place.parent().map(std::fs::create_dir_all);
         let written = folder.transpose().map_err(Into::into);
         if let Err(error) = written.and_then(|_| files::write(place, text.as_bytes(), PRIVATE)) {
-            tracing::warn!(%error, "after a restart this node will not know who was in the users file");
+            tracing::warn!(%error, "cannot save the list of users, so this node will not notice \
+                                    changes to the users file across a restart");
         }
     }
 }
@@ -243,7 +245,9 @@ fn read(place: &Path) -> std::io::Result<Option<Inside>> {
     file.take(2 * FILE_MAX).read_to_string(&mut text)?;
     let mut lines = text.lines();
     if lines.next() != Some(FIRST_LINE) {
-        return Err(std::io::Error::other("this is no file of this release"));
+        return Err(std::io::Error::other(
+            "the file format is not supported by this release",
+        ));
     }
     let (mut kept, since) = (Inside::default(), long_ago());
     for line in lines {

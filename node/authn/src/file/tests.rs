@@ -228,7 +228,7 @@ fn mistakes_are_told_with_their_line() {
         ),
         (
             format!("[[user]]\nname = \" a\"\npassword = \"{hashed}\""),
-            "line 10: nobody can type",
+            "line 10: invalid user name",
         ),
         (
             format!("[[user]]\nname = \"a\"\npassword = \"{hashed}\"\nattributes = {{ a = 1.5 }}"),
@@ -407,7 +407,7 @@ async fn users_behind_a_truncation_can_still_log_in() {
         for _ in 0..2 {
             let error = users.reload().unwrap_err().to_string();
             assert!(
-                error.contains("stays in force from here on, for 7 of"),
+                error.contains("stays in use from here on, for 7 of"),
                 "{end}: {error}"
             );
             let can_log_in =

@@ -162,7 +162,7 @@ impl LdapAuthenticator {
         match self.directory.with(key, None::<&str>).await {
             Ok(some) if !some.is_empty() => Ok(()),
             Ok(_) => Err(format!(
-                "authn.ldap: the directory {name} shows nobody with {key} below its base"
+                "authn.ldap: the directory {name} returns no entry with {key} under its base"
             )),
             Err(error) => Err(self.says(&error)),
         }
@@ -354,10 +354,12 @@ impl LdapAuthenticator {
                 tracing::error!(
                     directory = self.name,
                     attribute = self.user_name,
-                    "a user cannot sign in: the entry has no value, or several, in the attribute that user_name in authn.ldap names"
+                    "a user cannot log in: the attribute set as user_name in authn.ldap must have \
+                     exactly one value"
                 );
                 Verdict::Unavailable(format!(
-                    "authn.ldap: the directory {}: the entry has no value, or several, in {}, which user_name names",
+                    "authn.ldap: the directory {}: the entry must have exactly one value in {}, \
+                     the user_name attribute",
                     self.name, self.user_name
                 ))
             }
@@ -403,12 +405,13 @@ impl Authenticator for LdapAuthenticator {
                 Ok(SignIn::Several) => {
                     tracing::error!(
                         directory = self.name,
-                        "two entries match one user name, so neither user can sign in: narrow base or filter in authn.ldap"
+                        "two entries match one user name, so neither user can log in: narrow base \
+                         or filter in authn.ldap"
                     );
                     Verdict::Rejected(Rejection::Ambiguous)
                 }
                 Err(error) => {
-                    tracing::warn!(directory = self.name, %error, "a sign-in could not be decided");
+                    tracing::warn!(directory = self.name, %error, "cannot check a user's credentials");
                     Verdict::Unavailable(self.says(&error))
                 }
             }
@@ -476,7 +479,7 @@ impl Authenticator for LdapAuthenticator {
             match self.directory.knows(&composed(username)).await {
                 Ok(knows) => Some(knows),
                 Err(error) => {
-                    tracing::warn!(directory = self.name, %error, "a sign-in could not be decided");
+                    tracing::warn!(directory = self.name, %error, "cannot check a user's credentials");
                     None
                 }
             }

@@ -70,10 +70,12 @@ pub(crate) fn secret(path: &Path) -> Result<Zeroizing<String>, String> {
         let shown = path.display();
         match error.kind() {
             std::io::ErrorKind::NotFound => format!(
-                "{shown}: is missing: write the password into it, such as with `install -D -m 600 /dev/stdin {shown}`, and let \
-                 the user of the service read it"
+                "{shown}: is missing: write the password into it, such as with `install -D -m 600 \
+                 /dev/stdin {shown}`, and make it readable by the user that runs Castor"
             ),
-            _ => format!("{shown}: cannot be read: {error}; let the user of the service read it"),
+            _ => format!(
+                "{shown}: cannot be read: {error}; make it readable by the user that runs Castor"
+            ),
         }
     };
     let text = Zeroizing::new(read_bounded(path).map_err(cannot)?);

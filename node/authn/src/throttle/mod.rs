@@ -116,7 +116,7 @@ impl std::fmt::Debug for Throttle {
 
 /// An attempt that may go on; the caller reports how it ended.
 #[derive(Debug)]
-#[must_use = "an attempt that ends in silence counts nothing"]
+#[must_use = "an attempt is counted only if its outcome is reported"]
 pub struct Attempt {
     /// `None` if failures are not counted.
     counted: Option<(Throttle, Keys)>,
@@ -150,9 +150,7 @@ impl Throttle {
         let refused = IntCounterVec::new(
             Opts::new(
                 "castor_authn_throttled_total",
-                "Sign-ins refused without a look at the password or code, by what was counted (user: \
-                 the user from this address; address; code: the codes of a person; client: the secret of an \
-                 application from this address; device: devices that begin from this address).",
+                "Throttled logins; `by` is the rate limit.",
             ),
             &["by"],
         )?;
@@ -162,8 +160,7 @@ impl Throttle {
         }
         let lost = IntCounter::new(
             "castor_authn_failures_lost_total",
-            "Failed sign-ins that the throttle could not count, because replication was too busy or had \
-             stopped.",
+            "Failed logins not counted because replication was stopped or busy for 0.5 s.",
         )?;
         metrics.register(Box::new(lost.clone()))?;
         Ok(Self(Arc::new(Inner {
@@ -229,7 +226,7 @@ impl Throttle {
     pub async fn forgive_codes(&self, person: &str) {
         let key = self.code_keys(person).user;
         if let Err(error) = self.0.handle.forgive(vec![key]).await {
-            tracing::warn!(%error, "failures are not forgotten");
+            tracing::warn!(%error, "cannot reset the count of failures");
         }
     }
 
@@ -301,7 +298,7 @@ impl Throttle {
             return;
         }
         if let Err(error) = self.0.handle.forgive(vec![key]).await {
-            tracing::warn!(%error, "failures before a success are not forgotten");
+            tracing::warn!(%error, "cannot reset the count of failures after a successful login");
         }
     }
 
@@ -321,7 +318,7 @@ impl Attempt {
         let handle = &throttle.0.handle;
         if let Err(error) = handle.failed(keys.each().collect(), QUEUE_WAIT).await {
             throttle.0.lost.inc();
-            tracing::warn!(%error, "a failed sign-in is not counted");
+            tracing::warn!(%error, "cannot count a failed login");
         }
     }
 

@@ -21,7 +21,7 @@ const NOT_AUTHORIZED: &str = "the service is not authorized to use CAS";
 /// Why a REST request is refused.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RestError {
-    #[error("REST is off")]
+    #[error("the REST API is disabled")]
     Off,
     #[error("the body must be {FORM}")]
     MediaType,
@@ -29,7 +29,7 @@ pub(super) enum RestError {
     TooLarge(usize),
     #[error(transparent)]
     Form(#[from] FormError),
-    #[error("'token' is not supported: tickets are not handed out as JWT")]
+    #[error("'token' is not supported: tickets are not issued as JWTs")]
     Jwt,
     #[error("'service' is required")]
     NoService,
@@ -83,10 +83,8 @@ fn refuse_login(context: &RequestContext<'_>, error: ProgramLoginError) -> Respo
             let body = json!({ "authentication_exceptions": ["FailedLoginException: the credentials are not accepted"] });
             respond(context, StatusCode::UNAUTHORIZED, JSON, body.to_string())
         }
-        ProgramLoginError::PasswordThrottled(seconds) => {
-            lock("too many sign-ins have failed", seconds)
-        }
-        ProgramLoginError::CodeThrottled(seconds) => lock("too many codes were wrong", seconds),
+        ProgramLoginError::PasswordThrottled(seconds) => lock("too many failed logins", seconds),
+        ProgramLoginError::CodeThrottled(seconds) => lock("too many wrong codes", seconds),
         ProgramLoginError::Unavailable => unavailable(context),
     }
 }
@@ -100,21 +98,24 @@ fn deny(context: &RequestContext<'_>, denial: &Denial) -> Response {
         ),
         Denial::Cluster(TicketError::Full) => (
             StatusCode::INSUFFICIENT_STORAGE,
-            "the cluster holds as many tickets as it may",
+            "the cluster has reached its ticket limit",
         ),
         Denial::Cluster(TicketError::TooMany) => (
             StatusCode::FORBIDDEN,
-            "the person has as many sessions as they may",
+            "the user has reached the session limit",
         ),
         Denial::Cluster(_) | Denial::SourceDown => return unavailable(context),
         Denial::LoginRequired => (StatusCode::BAD_REQUEST, NEEDS_PASSWORD),
-        Denial::OtherUser => (StatusCode::FORBIDDEN, "the session is another person's"),
+        Denial::OtherUser => (StatusCode::FORBIDDEN, "the session belongs to another user"),
         Denial::ServiceClosed => (StatusCode::FORBIDDEN, NOT_AUTHORIZED),
         Denial::FactorMissing(factors) => (StatusCode::FORBIDDEN, describe_missing(factors)),
         Denial::UnknownAttribute { .. } => {
             return respond(context, StatusCode::FORBIDDEN, TEXT, denial.to_string());
         }
-        _ => (StatusCode::FORBIDDEN, "the service is not for this person"),
+        _ => (
+            StatusCode::FORBIDDEN,
+            "the user is not authorized to access the service",
+        ),
     };
     respond(context, status, TEXT, text.to_owned())
 }
@@ -133,7 +134,7 @@ fn unavailable(context: &RequestContext<'_>) -> Response {
     retry_later(
         context,
         StatusCode::SERVICE_UNAVAILABLE,
-        "this node cannot serve now; try again".to_owned(),
+        "this node is temporarily unavailable; try again".to_owned(),
         RETRY_AFTER,
     )
 }

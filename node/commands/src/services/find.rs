@@ -355,8 +355,8 @@ mod tests {
             "multifactorAuthenticationProviders": ["java.util.HashSet", ["mfa-gauth"]]}}"#
         );
         for (definition, says) in [
-            (&*bank, "mfa-gauth, because the definition demands it"),
-            (A, "none, because no rule means this person"),
+            (&*bank, "mfa-gauth, because the definition requires it"),
+            (A, "none, because no rule matches this user"),
             (STUDENTS, ""),
         ] {
             let (text, _) = said(&[definition], "https://a.edu/x", Some("lee"));
@@ -381,7 +381,7 @@ mod tests {
             .1
             .unwrap();
         assert!(
-            refused.starts_with("lee is refused: it takes no password"),
+            refused.starts_with("lee is refused: it allows only external IdPs"),
             "{refused}"
         );
     }
@@ -408,7 +408,10 @@ mod tests {
         assert!(refusal(&found).unwrap().starts_with("lee is refused"));
         let found =
             trial::at_provider(&snapshot, ("urn:mace:other", SamlTrial::default()), None, 0);
-        assert_eq!(refusal(&found).unwrap(), "refused: no definition covers it");
+        assert_eq!(
+            refusal(&found).unwrap(),
+            "refused: no service definition matches"
+        );
     }
 
     #[test]
@@ -421,12 +424,17 @@ mod tests {
     #[test]
     fn a_refusal_has_its_reason() {
         for (definitions, url, user, part) in [
-            (&[A][..], "https://b.edu/", None, "no definition covers it"),
+            (
+                &[A][..],
+                "https://b.edu/",
+                None,
+                "no service definition matches",
+            ),
             (
                 &[A],
                 "https://a.edu/",
                 Some("nobody"),
-                "nobody of this name can sign in with the users file",
+                "no user of this name in the users file can log in",
             ),
             (
                 &[STUDENTS],
@@ -438,9 +446,9 @@ mod tests {
                 &[r#""serviceId": "^https://a.*", "logoutType": 1"#],
                 "https://a.edu/",
                 None,
-                "is refused",
+                "its definition is invalid",
             ),
-            (&[A, WIDE], "https://a.edu:443/", None, "as servers read it"),
+            (&[A, WIDE], "https://a.edu:443/", None, "normalized form"),
         ] {
             let refused = said(definitions, url, user).1.unwrap_or_default();
             assert!(refused.contains(part), "{url}: {refused}");

@@ -47,7 +47,7 @@ pub enum SecretError {
         "is not Base32, which has the letters A to Z and the digits 2 to 7, or is longer than {SECRET_BYTES_MAX} bytes"
     )]
     NotBase32,
-    #[error("is shorter than 80 bits, which are 16 letters of Base32; make a new one")]
+    #[error("is shorter than 80 bits (16 Base32 characters); generate a new one")]
     Short,
     #[error("is longer than {SECRET_BYTES_MAX} bytes")]
     Long,

@@ -65,29 +65,31 @@ pub struct Person<'a> {
 /// Why an answer is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WebauthnError {
-    #[error("the answer is longer than {ANSWER_MAX} bytes")]
+    #[error("the WebAuthn response is longer than {ANSWER_MAX} bytes")]
     TooLong,
-    #[error("the {0} of the answer cannot be read; a browser extension may have changed it")]
+    #[error(
+        "the {0} of the WebAuthn response cannot be read; a browser extension may have changed it"
+    )]
     Malformed(&'static str),
-    #[error("this is the answer to a registration instead of a sign-in, or the other way round")]
+    #[error("the WebAuthn response is for a registration instead of a login, or vice versa")]
     OtherKind,
-    #[error("the answer belongs to another page, or is an old one; start again")]
+    #[error("the WebAuthn response is for a different or expired challenge; start again")]
     OtherChallenge,
-    #[error("a page of {0:?} asked for the key, which is not in the list of allowed origins")]
+    #[error("the WebAuthn request came from {0:?}, which is not an allowed origin")]
     ForeignOrigin(String),
-    #[error("the page that asked for the key was embedded in a page of another site")]
+    #[error("the WebAuthn request came from a cross-origin frame")]
     Embedded,
-    #[error("the key answered for another relying party id")]
+    #[error("the WebAuthn response is for another relying party id")]
     OtherParty,
-    #[error("nobody touched the key")]
+    #[error("the key was not touched (no user presence)")]
     NotPresent,
-    #[error("the key asked for no PIN, fingerprint or face; set a PIN for it")]
+    #[error("the key did not verify the user by PIN or biometrics; set a PIN for it")]
     NotVerified,
-    #[error("the key signs with none of the algorithms ES256, EdDSA and RS256")]
+    #[error("the key supports none of the algorithms ES256, EdDSA and RS256")]
     UnknownAlgorithm,
-    #[error("the person has not registered this key")]
+    #[error("the user has not registered this key")]
     UnknownKey,
-    #[error("the key says that it belongs to another person")]
+    #[error("the key belongs to another user")]
     OtherPerson,
     #[error("the signature is wrong")]
     WrongSignature,

@@ -11,13 +11,11 @@ pub enum SettingsError {
     )]
     Id(String),
     #[error(
-        "the origin {0:?} must be written as browsers do: https and the host in lower case, without path, and with a port only \
-         if it is not 443: https://sso.example.edu"
+        "the origin {0:?} must be https and a lower-case host, without a path, and with a port \
+         only if it is not 443: https://sso.example.edu"
     )]
     Origin(String),
-    #[error(
-        "no allowed origin has the host {0}, or one below it, so browsers would refuse every key"
-    )]
+    #[error("no allowed origin is on {0} or a subdomain of it, so browsers would refuse every key")]
     NoOrigin(String),
 }
 

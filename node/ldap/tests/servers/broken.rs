@@ -134,7 +134,7 @@ async fn the_entry_of_somebody_else_is_refused() {
     let found = look_up(start(answer("Ada")).await).await.unwrap();
     assert!(matches!(found, Lookup::Found(_)), "{found:?}");
     let error = look_up(start(answer("eva")).await).await.unwrap_err();
-    assert!(error.to_string().contains("somebody else"), "{error}");
+    assert!(error.to_string().contains("another user"), "{error}");
 }
 
 #[tokio::test]

@@ -93,7 +93,7 @@ pub(super) fn unzip(body: &[u8], most: usize) -> Result<Vec<u8>, String> {
     match reader.read_to_end(&mut text) {
         Ok(length) if length > most => Err(Error::TooLong(most).to_string()),
         Ok(_) => Ok(text),
-        Err(error) => Err(format!("the answer is damaged gzip: {error}")),
+        Err(error) => Err(format!("the response is not valid gzip: {error}")),
     }
 }
 
@@ -118,7 +118,7 @@ pub(super) mod tests {
         assert_eq!(unzip(&body, 10_000).unwrap(), [b' '; 10_000]);
         assert!(unzip(&body, 9_999).unwrap_err().contains("longer than"));
         let cut = unzip(&body[..body.len() - 5], 10_000);
-        assert!(cut.unwrap_err().contains("damaged"));
+        assert!(cut.unwrap_err().contains("not valid gzip"));
         assert_eq!(unzipped_length(b"<?xml version"), None);
     }
 }

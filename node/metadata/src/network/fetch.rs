@@ -61,7 +61,9 @@ impl Network {
         }
         if !status.is_success() {
             let remedy = match status.is_redirection() {
-                true => ": Castor follows no redirect, so name its target in metadataLocation",
+                true => {
+                    ": Castor does not follow redirects, so set metadataLocation to the target URL"
+                }
                 false => "",
             };
             return Err(format!("status {}{remedy}", status.as_u16()).into());
@@ -80,7 +82,7 @@ impl Network {
             Some(changes) => changes,
             None if is_new => return Ok(unknown),
             None => {
-                let why = "the answer is not about the application that was asked for";
+                let why = "the response does not contain the requested SP";
                 return Err(refusal(why.to_owned()));
             }
         };

@@ -288,7 +288,7 @@ impl Providers {
         if let Err(failure) = &mut outcome {
             let copy = network.copy(&fetch.feed, &fetch.url);
             if copy.is_some_and(|copy| fetch.has_copy && !copy.has_ended(now)) {
-                failure.why.push_str("; the last copy goes on");
+                failure.why.push_str("; the last copy stays in use");
             }
             let (url, why) = (&fetch.url, &failure.why);
             tracing::warn!(url, why, "SAML metadata was not fetched");

@@ -48,10 +48,10 @@ pub enum Error {
     #[error(transparent)]
     Parameter(#[from] ParameterError),
     /// Implicit and hybrid sign-ins put tokens into addresses.
-    #[error("the only response_type is code")]
+    #[error("the only supported response_type is code")]
     ResponseType,
     /// A challenge in clear text protects nothing.
-    #[error("the only code_challenge_method is S256")]
+    #[error("the only supported code_challenge_method is S256")]
     ChallengeMethod,
     /// The definition demands a challenge, and there is none.
     #[error("this client must send a code_challenge")]
@@ -75,22 +75,22 @@ pub enum Error {
     #[error("access was denied")]
     AccessDenied,
     /// No page may be shown, and nobody has signed in, or somebody else.
-    #[error("nobody is signed in, and no page may be shown")]
+    #[error("login is required, but prompt is none")]
     LoginRequired,
     /// No page may be shown, and the person has not agreed yet.
-    #[error("the person must agree, and no page may be shown")]
+    #[error("consent is required, but prompt is none")]
     ConsentRequired,
     /// No page may be shown, and another one is needed.
-    #[error("a page must be shown, and none may be")]
+    #[error("user interaction is required, but prompt is none")]
     InteractionRequired,
     /// The essential `acr` is out of reach.
-    #[error("the person cannot sign in as strongly as demanded")]
+    #[error("the user cannot meet the requested authentication level")]
     UnmetAuthenticationRequirements,
     /// No majority of the cluster can decide.
-    #[error("the server cannot answer at the moment")]
+    #[error("the server is temporarily unavailable")]
     TemporarilyUnavailable,
     /// A mistake of ours.
-    #[error("the server has failed")]
+    #[error("internal server error")]
     Server,
 }
 

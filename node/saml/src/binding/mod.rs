@@ -48,7 +48,7 @@ impl Kind {
 pub enum Error {
     #[error("there is neither SAMLRequest nor SAMLResponse")]
     NoMessage,
-    #[error("the parameter {0} is there twice, or beside one that excludes it")]
+    #[error("the parameter {0} is repeated, or conflicts with another one")]
     Repeated(&'static str),
     #[error("the parameter {0} is not encoded as the binding prescribes")]
     Encoding(&'static str),
@@ -56,7 +56,7 @@ pub enum Error {
     TooLong,
     #[error("RelayState is longer than {RELAY_STATE_MAX} bytes")]
     RelayState,
-    #[error("of SigAlg and Signature only one is there")]
+    #[error("SigAlg and Signature must be sent together")]
     HalfSigned,
     #[error(transparent)]
     Signature(#[from] signature::Error),

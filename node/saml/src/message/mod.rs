@@ -34,20 +34,21 @@ use crate::{encryption, signature, time};
 pub enum Error {
     #[error(transparent)]
     Xml(#[from] xml::Error),
-    #[error("this is another kind of message than expected here")]
+    #[error("unexpected message type")]
     Kind,
-    #[error("the message has another version than 2.0")]
+    #[error("the message is not SAML 2.0")]
     Version,
     #[error("the ID of a message must have only letters, digits and -._")]
     Id,
     #[error("{0} has a value that SAML does not allow")]
     Value(&'static str),
-    #[error("the person's name is encrypted, which is not supported; send a NameID")]
+    #[error("EncryptedID is not supported; send a NameID")]
     EncryptedId,
     /// The same for every cause: whoever can tell them apart can learn what is encrypted.
     #[error(
-        "the message cannot be decrypted; the sender must encrypt for a certificate in our metadata, by RSA-OAEP with the \
-         same hash for digest and mask, and with AES-GCM, or with AES-CBC in a response that is signed as a whole"
+        "the message cannot be decrypted; the sender must use a certificate from Castor's \
+         metadata, RSA-OAEP with the same hash for digest and MGF, and AES-GCM (or AES-CBC in a \
+         signed response)"
     )]
     Decryption,
     #[error(transparent)]

@@ -46,10 +46,11 @@ pub enum NoEndpoint {
         "the service's metadata has no AssertionConsumerService with the index or URL of the request"
     )]
     Unknown,
-    #[error("the service wants its response in another way than HTTP-POST, which is not supported")]
+    #[error("the SP requests a response binding other than HTTP-POST, which is not supported")]
     Binding,
     #[error(
-        "the service's metadata has no AssertionConsumerService with the binding PAOS, so only browsers can sign in there"
+        "the service's metadata has no AssertionConsumerService with the binding PAOS, so only \
+         browsers can log in to it"
     )]
     Client,
     #[error("the service's metadata has no SingleLogoutService for HTTP-Redirect or HTTP-POST")]

@@ -206,7 +206,7 @@ impl Reference {
         let is_document = signed.prolog().is_some() && ["", "#xpointer(/)"].contains(&uri);
         if !is_document && signed.value("ID").is_none_or(|id| id_in(uri) != Some(id)) {
             return Err(Error::Shape(
-                "Reference does not name the element that it is in",
+                "Reference does not point to the enclosing element",
             ));
         }
         Ok(Self {
@@ -232,14 +232,14 @@ fn children(element: &Element) -> Vec<&Element> {
 
 fn exactly<const N: usize>(element: &Element) -> Result<[&Element; N], Error> {
     let children = children(element).try_into();
-    children.map_err(|_| Error::Shape("an element is missing or one too many"))
+    children.map_err(|_| Error::Shape("an element is missing or unexpected"))
 }
 
 fn expect(element: &Element, name: &str) -> Result<(), Error> {
     if element.is(SIGNATURE, name) {
         Ok(())
     } else {
-        Err(Error::Shape("an element stands in the wrong place"))
+        Err(Error::Shape("an element is in the wrong place"))
     }
 }
 

@@ -22,7 +22,7 @@ use crate::xml;
 pub enum Error {
     #[error("the message is not signed")]
     Unsigned,
-    #[error("the signature has another form than SAML prescribes: {0}")]
+    #[error("the signature does not follow the SAML profile: {0}")]
     Shape(&'static str),
     #[error("the signature cannot be read: {0}")]
     Xml(#[from] xml::Error),

@@ -7,7 +7,7 @@ pub enum Error {
     TooLong(usize),
     #[error("elements are nested more than {0} deep")]
     TooDeep(usize),
-    #[error("the XML has more than {0} elements and texts")]
+    #[error("the XML has more than {0} elements and text nodes")]
     TooManyNodes(usize),
     #[error("an element has more than {0} attributes")]
     TooManyAttributes(usize),
@@ -39,6 +39,6 @@ pub enum Error {
     Missing { parent: String, name: String },
     #[error("{parent} has more than one {name}")]
     Several { parent: String, name: String },
-    #[error("{0} has elements where only text may stand")]
+    #[error("{0} must contain only text, not elements")]
     NotText(String),
 }

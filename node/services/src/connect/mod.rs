@@ -40,12 +40,12 @@ pub enum Unusable {
     #[error("{0}: {remedy}", remedy = remedy(*.0))]
     Address(#[from] Error),
     /// Whoever may choose a part of an address can get codes for other people's accounts.
-    #[error("the redirect URI has a *: write the whole address, and each one if there are several")]
+    #[error("the redirect URI contains *: wildcards are not allowed, so list each URI in full")]
     Pattern,
     /// Everybody on the way could read the code.
     #[error(
-        "the redirect URI begins with http: let the application use https. Only an application on this machine or in a private \
-         network can do without"
+        "the redirect URI begins with http: use https. Plain http is allowed only on localhost or \
+         in a private network"
     )]
     Open,
 }
@@ -53,7 +53,7 @@ pub enum Unusable {
 fn remedy(error: Error) -> &'static str {
     match error {
         Error::TooLong => "use a shorter one",
-        Error::Character => "write such characters as % and two digits",
+        Error::Character => "percent-encode such characters",
         Error::Fragment => "leave out the # and what follows",
         Error::Scheme | Error::Host => {
             "copy it from the application, such as https://wiki.example.org/callback"

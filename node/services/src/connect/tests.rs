@@ -94,14 +94,14 @@ fn bad_addresses_are_refused_with_a_remedy() {
         ("http://wiki.example.org/cb", "use https"),
         ("HTTP://wiki.example.org/cb", "use https"),
         ("http://[2001:db8::1]/cb", "use https"),
-        ("https://wiki.example.org/*", "write the whole address"),
-        ("https://*.example.org/cb", "write the whole address"),
+        ("https://wiki.example.org/*", "list each URI in full"),
+        ("https://*.example.org/cb", "list each URI in full"),
         ("https://wiki.example.org/cb#x", "leave out the #"),
         ("https:///cb", "copy it from the application"),
         ("wiki.example.org", "copy it from the application"),
         ("javascript:alert(1)", "copy it from the application"),
         ("https://wiki.example.org/a/../b", "without . and .."),
-        ("https://wiki.example.org/ä", "% and two digits"),
+        ("https://wiki.example.org/ä", "percent-encode"),
     ] {
         let error = check(uri).unwrap_err().to_string();
         assert!(error.contains(says), "{uri}: {error}");

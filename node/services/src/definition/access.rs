@@ -64,12 +64,13 @@ fn upstream(mut policy: Fields<'_, '_>) -> UpstreamPolicy {
     let allows_all = policy.flag("permitUndefined", true) && named.is_empty();
     let exclusive = policy.flag("exclusive", false);
     if exclusive && !allows_all && named.iter().all(String::is_empty) {
-        let says = "allows no password, and allowedProviders no provider: nobody could get in";
+        let says =
+            "allows no password login, and allowedProviders allows no IdP: no user could log in";
         policy.error_at("exclusive", says);
     }
     if policy.text("selectionStrategy").is_some() {
-        let says = "scripts are not run, so people choose among allowedProviders; name one there, with exclusive, to \
-                    send them to it at once";
+        let says = "scripts are not run, so users choose among allowedProviders; to redirect them \
+                    automatically, list one IdP there and set exclusive";
         policy.warn_at("selectionStrategy", says);
     }
     policy.abandon();
@@ -105,7 +106,8 @@ pub(super) fn refuse_fact(policy: &mut Fields<'_, '_>, key: &str, attribute: &st
         .any(|fact| fact.eq_ignore_ascii_case(attribute))
     {
         let says = format!(
-            "{attribute} describes the sign-in, but rules see only the person's attributes and credentialType"
+            "{attribute} is an authentication attribute, but rules see only the user's attributes \
+             and credentialType"
         );
         policy.error_at(key, &says);
     }
@@ -123,7 +125,8 @@ fn attributes(policy: &mut Fields<'_, '_>, key: &str, ignore_case: bool) -> Vec<
         for source in &sources {
             if source.trim() != source {
                 let says = format!(
-                    "attribute {attribute}: a pattern begins or ends with a blank, which counts"
+                    "attribute {attribute}: a pattern begins or ends with a space, which is part \
+                     of the pattern"
                 );
                 policy.warn_at(key, &says);
             }
@@ -171,7 +174,7 @@ fn period(policy: &mut Fields<'_, '_>, rules: &mut Rules) {
     {
         policy.error_at(
             "endingDateTime",
-            "is before startingDateTime: nobody could get in",
+            "is before startingDateTime: no user could log in",
         );
     }
     if rules.from.is_none() && rules.until.is_none() {
@@ -198,7 +201,7 @@ fn request(policy: &mut Fields<'_, '_>, rules: &mut Rules) {
     if !headers.is_empty() {
         policy.warn_at(
             "headers",
-            "a request without one of these headers is refused; Apereo CAS lets it pass",
+            "a request without one of these headers is refused; Apereo CAS allows it",
         );
     }
     for (name, sources) in headers {
@@ -216,7 +219,7 @@ fn request(policy: &mut Fields<'_, '_>, rules: &mut Rules) {
     if rules.request.is_empty() {
         policy.warn_at(
             "@class",
-            "has no ipAddress, userAgent or headers: it admits everybody",
+            "has no ipAddress, userAgent or headers: it allows all requests",
         );
     }
 }

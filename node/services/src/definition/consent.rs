@@ -27,7 +27,7 @@ pub(super) fn read(policy: &mut Fields<'_, '_>, protocol: Protocol) -> Option<bo
     } else if is_told == Some(true) {
         for key in EXCEPTIONS {
             if consent.says(key) {
-                let says = "has no effect: the notice names everything that an application gets";
+                let says = "has no effect: the notice lists all attributes that a service receives";
                 consent.warn_at(key, says);
             }
         }

@@ -44,7 +44,7 @@ pub(super) fn warn_of_repeated(node: &Node, path: &str, report: &mut Report) {
                 let dot = if path.is_empty() { "" } else { "." };
                 let path = format!("{path}{dot}{}", member.key);
                 if member.again {
-                    report.warn(member.line, &path, "is given twice; the last one counts");
+                    report.warn(member.line, &path, "is given twice; the last one is used");
                 }
                 warn_of_repeated(&member.node, &path, report);
             }

@@ -75,7 +75,7 @@ fn session(fields: &mut Fields<'_, '_>) -> (Option<u32>, Option<u32>) {
     let life = reusable(&mut policy, "maxTimeToLiveInSeconds");
     let idle = reusable(&mut policy, "timeToKillInSeconds");
     let says =
-        "the lifetime is the same for all browsers and addresses: use maxTimeToLiveInSeconds";
+        "the lifetime is the same for all browsers and IP addresses: use maxTimeToLiveInSeconds";
     for key in ["userAgents", "ipAddresses"] {
         policy.refuse_if_set(key, says);
     }
@@ -87,7 +87,10 @@ fn session(fields: &mut Fields<'_, '_>) -> (Option<u32>, Option<u32>) {
 fn proxy_granting(fields: &mut Fields<'_, '_>) -> Option<u32> {
     let mut policy = fields.object("proxyGrantingTicketExpirationPolicy")?;
     let life = reusable(&mut policy, "maxTimeToLiveInSeconds");
-    policy.refuse_if_set("timeToKillInSeconds", "it ends with its session");
+    policy.refuse_if_set(
+        "timeToKillInSeconds",
+        "the ticket expires with its SSO session",
+    );
     policy.finish(Unknown::Refuse);
     life
 }
@@ -116,10 +119,10 @@ pub(super) fn expiry(fields: &mut Fields<'_, '_>) -> Option<WallMs> {
     for (key, says) in [
         (
             "deleteWhenExpired",
-            "the application is refused from then on; the file is yours to delete",
+            "the service is refused after it expires, but you must delete the file yourself",
         ),
-        ("notifyWhenDeleted", "nobody is notified"),
-        ("notifyWhenExpired", "nobody is notified"),
+        ("notifyWhenDeleted", "no notification is sent"),
+        ("notifyWhenExpired", "no notification is sent"),
     ] {
         if policy.flag(key, false) && text.is_some() {
             policy.warn_at(key, says);

@@ -347,18 +347,19 @@ impl RegisteredService {
             } else {
                 "attributeReleasePolicy"
             };
-            let says = "encrypts for the application, but publicKey is missing";
+            let says = "requires encryption, but publicKey is missing";
             fields.error_at(key, says);
         }
         if let Some(entity_id) = self.entity_id()
             && self.covers(entity_id) == Ok(false)
         {
-            let says = format!("does not cover {entity_id}, which `metadata` is for");
+            let says = format!("does not match {entity_id}, the entity id in `metadata`");
             fields.error_at("serviceId", &says);
         }
         if self.protocol == Protocol::Cas && self.service_id.contains(oidc::DETOUR) {
-            let says = "is for a detour that sign-ins with OAuth and OpenID Connect make inside Apereo CAS. Castor needs none, so \
-                        it skips this definition: delete it when no Apereo CAS reads it";
+            let says = "is Apereo CAS's internal callback for OAuth and OIDC logins. Castor does \
+                        not need it and skips this definition: delete it once Apereo CAS no \
+                        longer reads it";
             fields.warn_at("serviceId", says);
             self.standing = Standing::Aside;
         }
@@ -371,7 +372,7 @@ impl RegisteredService {
         }
         saml::review(fields, self);
         if (self.saml.is_some() || self.oidc.is_some()) && self.proxy.may_proxy() {
-            let says = "has no effect: only CAS applications can proxy";
+            let says = "has no effect: only CAS services can proxy";
             fields.warn_at("proxyPolicy", says);
             self.proxy = ProxyPolicy::Refuse;
         }
@@ -601,7 +602,7 @@ const NAME_SHOWN: usize = 100;
 /// `name`; `None` when it is empty, which Apereo CAS takes.
 fn name(fields: &mut Fields<'_, '_>) -> Option<String> {
     if fields.is_blank("name") {
-        let says = "is empty: people see the description, or else serviceId";
+        let says = "is empty: users see the description, or else serviceId";
         fields.warn_at("name", says);
         fields.ignore(&["name"]);
         return None;
@@ -614,7 +615,7 @@ fn trimmed(fields: &mut Fields<'_, '_>, key: &str) -> Option<String> {
     let text = fields.required_text(key, super::pattern::PATTERN_MAX)?;
     let inner = text.trim();
     if inner.len() < text.len() {
-        fields.warn_at(key, "begins or ends with a blank, which Castor removes");
+        fields.warn_at(key, "begins or ends with a space, which Castor removes");
     }
     Some(inner.to_owned())
 }

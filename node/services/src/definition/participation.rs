@@ -45,7 +45,8 @@ fn policy_of(mut policy: Fields<'_, '_>) -> Participation {
     if cookie.is_some_and(|says| says.eq_ignore_ascii_case("FALSE")) {
         policy.error_at(
             "createCookieOnRenewedAuthentication",
-            "fresh credentials always begin a session here; remove it or set it to UNDEFINED",
+            "a login with credentials always creates an SSO session; remove it or set it to \
+             UNDEFINED",
         );
     }
     policy.ignore(&["order"]);
@@ -76,7 +77,10 @@ fn period(policy: &mut Fields<'_, '_>) -> Option<u64> {
     let value = policy.number("timeValue").unwrap_or(0);
     let value = u64::try_from(value).ok().filter(|value| *value > 0);
     if value.is_none() {
-        policy.warn_at("timeValue", "is not positive: every session is good enough");
+        policy.warn_at(
+            "timeValue",
+            "is not positive, so sessions of any age are accepted",
+        );
     }
     value.map(|value| value.saturating_mul(unit))
 }

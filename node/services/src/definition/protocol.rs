@@ -75,8 +75,9 @@ impl Protocol {
 /// The message about a definition for another protocol.
 pub(super) fn skipped(what: &str) -> String {
     format!(
-        "is {what}: Castor serves CAS, SAML 2, OpenID Connect and OAuth 2, so it skips this definition and refuses the URLs \
-         that it covers, even if a wider definition covers them as well"
+        "is {what}: Castor serves CAS, SAML 2, OpenID Connect and OAuth 2, so it skips this \
+         definition and refuses the URLs that it matches, even if a broader definition also \
+         matches them"
     )
 }
 

@@ -125,8 +125,9 @@ impl<'n, 'r> Fields<'n, 'r> {
         let place = self.members.iter().position(is_meant)?;
         let (member, _) = self.members.get(place)?;
         let (line, path) = (member.line, self.key_path(&member.key));
-        let says =
-            format!("is read as `{key}`; Apereo CAS ignores it, for its letter case or a blank");
+        let says = format!(
+            "is read as `{key}`; Apereo CAS ignores it because of its letter case or a space"
+        );
         self.report.warn(line, &path, &says);
         Some(place)
     }
@@ -234,8 +235,8 @@ impl<'n, 'r> Fields<'n, 'r> {
         let salt = self.required_text("salt", 1024).unwrap_or_default();
         if let Some(hidden) = castor_config::text::find_invisible(&salt) {
             let says = format!(
-                "has the blank or invisible character U+{:04X}, and identifiers depend on it; remove it unless services \
-                 know users by these identifiers",
+                "contains the space or invisible character U+{:04X}, and identifiers depend on \
+                 it; remove it unless services already know users by these identifiers",
                 u32::from(hidden)
             );
             self.warn_at("salt", &says);
@@ -450,8 +451,8 @@ impl<'n, 'r> Fields<'n, 'r> {
                 .iter()
                 .any(|end| member.key.ends_with(end));
             if unknown == Unknown::Refuse || (policy_like && unknown == Unknown::Warn) {
-                let says = "is not known here and could change who gets in or what is released; \
-                            remove it if it is not needed";
+                let says = "is unknown and could affect access or attribute release; remove it if \
+                            it is not needed";
                 self.error_at(&member.key, says);
             } else {
                 self.warn_at(&member.key, "is unknown and ignored");

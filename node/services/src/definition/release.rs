@@ -12,10 +12,11 @@ const SUPPORTED: &str = "supported are DenyAll, ReturnAll, ReturnAllowed, Return
                          ReturnMultiMapped, ReturnLinked, ReturnStatic, ReturnEncrypted, \
                          PatternMatching and ChainingAttributeReleasePolicy";
 
-const FOR_PROVIDERS: &str = "supported are the policies of CAS applications, and Federation, RefedsRS, InCommonRS, \
-                             AnonymousAccess, PseudonymousAccess, PersonalizedAccess, MetadataEntityAttributes, \
-                             MetadataRequestedAttributes, MetadataRegistrationAuthority, AuthnRequestRequesterId, \
-                             EduPersonTargetedId and PatternMatchingEntityIdAttributeReleasePolicy";
+const FOR_PROVIDERS: &str = "supported are the policies of CAS services, and Federation, \
+    RefedsRS, InCommonRS, AnonymousAccess, PseudonymousAccess, PersonalizedAccess, \
+    MetadataEntityAttributes, MetadataRequestedAttributes, MetadataRegistrationAuthority, \
+    AuthnRequestRequesterId, EduPersonTargetedId and \
+    PatternMatchingEntityIdAttributeReleasePolicy";
 
 /// `attributeReleasePolicy`; when absent, no attribute is released.
 pub(super) fn read(fields: &mut Fields<'_, '_>, protocol: Protocol) -> AttributeRelease {
@@ -292,7 +293,7 @@ fn extras(policy: &mut Fields<'_, '_>) {
         if class != "DefaultPrincipalAttributesRepository" {
             repository.unsupported_class(
                 &class,
-                "attributes are those of the sign-in; remove it or use \
+                "attributes are resolved at login; remove it or use \
                  DefaultPrincipalAttributesRepository",
             );
         } else if repository.says("attributeRepositoryIds") {

@@ -27,22 +27,19 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Handlers {
     );
     if let Some(template) = fields.text("templateName") {
         let says = format!(
-            "refers to the template {template}, which may say who gets in and what is released, but Castor does not \
-             read templates: write these members here and remove it"
+            "refers to the template {template}, which may control access and attribute release, \
+             but Castor does not read templates: copy its fields here and remove it"
         );
         fields.error_at("templateName", &says);
     }
-    fields.warn_if_set(
-        "theme",
-        "has no effect: all applications have the same pages",
-    );
+    fields.warn_if_set("theme", "has no effect: all services use the same pages");
     fields.warn_if_set(
         "locale",
         "has no effect: pages are in the language of the browser",
     );
     fields.warn_if_set(
         "supportedProtocols",
-        "has no effect: every application may use every protocol that Castor serves",
+        "has no effect: every service may use every protocol that Castor serves",
     );
     for key in [
         "acceptableUsagePolicy",
@@ -81,7 +78,7 @@ fn module(fields: &mut Fields<'_, '_>, key: &str) {
     let says_more = says_more || forced.is_some_and(|f| f.eq_ignore_ascii_case("true"));
     policy.abandon();
     if enabled && says_more {
-        fields.warn_at(key, "has no effect: Castor has no such step at sign-in");
+        fields.warn_at(key, "has no effect: Castor has no such login step");
     }
 }
 
@@ -109,7 +106,8 @@ pub(super) fn factors(fields: &mut Fields<'_, '_>) -> FactorPolicy {
             Some(factor) => wanted.factors.push(factor),
             None => {
                 let says = format!(
-                    "{id} is not there; Castor has mfa-gauth (codes of an app), mfa-webauthn (security keys) and mfa-duo"
+                    "{id} is not supported; Castor has mfa-gauth (TOTP), mfa-webauthn (security \
+                     keys) and mfa-duo"
                 );
                 policy.error_at("multifactorAuthenticationProviders", &says);
             }
@@ -137,9 +135,9 @@ pub(super) fn factors(fields: &mut Fields<'_, '_>) -> FactorPolicy {
     wanted.duo.failure_mode = failure_mode(&mut policy, &wanted.factors);
     policy.warn_if_set(
         "bypassForRequestIpAddress",
-        "has no effect: people are asked from every address",
+        "has no effect: MFA is required from every IP address",
     );
-    policy.refuse_if_set("script", "is not supported; select people by an attribute");
+    policy.refuse_if_set("script", "is not supported; select users by an attribute");
     policy.finish(Unknown::Refuse);
     wanted
 }
@@ -154,14 +152,13 @@ fn failure_mode(policy: &mut Fields<'_, '_>, factors: &[Factor]) -> Option<Failu
         "PHANTOM" => FailureMode::Phantom,
         "NONE" => FailureMode::Unchecked,
         _ => {
-            let says = "is taken for CLOSED; write CLOSED, OPEN, PHANTOM, NONE or UNDEFINED";
+            let says = "is treated as CLOSED; write CLOSED, OPEN, PHANTOM, NONE or UNDEFINED";
             policy.warn_at(KEY, says);
             return Some(FailureMode::Closed);
         }
     };
     if !factors.contains(&Factor::Duo) {
-        let says =
-            "has no effect but on Duo: nobody gets in while codes and keys cannot be checked";
+        let says = "applies only to Duo: logins fail while TOTP codes and security keys cannot be verified";
         policy.warn_at(KEY, says);
     }
     Some(mode)
@@ -219,7 +216,10 @@ fn authentication(fields: &mut Fields<'_, '_>) -> Handlers {
             criteria.ignore(&["tryAll"]);
             criteria.finish(Unknown::Refuse);
         } else {
-            criteria.unsupported_class(&class, "Castor accepts one password of one handler");
+            criteria.unsupported_class(
+                &class,
+                "Castor authenticates with one password at one handler",
+            );
             criteria.abandon();
         }
     }
@@ -241,7 +241,7 @@ fn properties(fields: &mut Fields<'_, '_>) {
             .iter()
             .any(|value| value.eq_ignore_ascii_case("true"));
         if name == "jwtAsServiceTicket" && on {
-            let says = "service tickets are not JSON web tokens here; remove it";
+            let says = "service tickets are not issued as JWTs; remove it";
             fields.error_on(line, &format!("properties.{name}"), says);
         } else if [
             "jwt",

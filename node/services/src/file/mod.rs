@@ -255,7 +255,7 @@ fn examine_bytes(path: PathBuf, bytes: &Result<Vec<u8>, String>) -> Examined {
         let number = number_of(&path);
         if service.standing == Standing::Good && number.is_some_and(|number| number != service.id) {
             let says = format!(
-                "the file name ends in another number than the id, {}",
+                "the number in the file name differs from the id, {}",
                 service.id
             );
             report.warn(0, "", &says);
@@ -386,8 +386,8 @@ pub(super) fn load_again(
 }
 
 /// The message about a file whose URLs are unknown.
-pub const UNKNOWN: &str = "Castor cannot tell which URLs it covers, so all definitions for more than one host are \
-                       switched off until you repair or remove this file";
+pub const UNKNOWN: &str = "Castor cannot tell which URLs it matches, so all definitions for more \
+    than one host are disabled until you repair or remove this file";
 
 /// A definition that could be read before, but not now.
 fn refused(mut service: Arc<RegisteredService>) -> Arc<RegisteredService> {
@@ -547,7 +547,7 @@ impl ServiceFolder {
             let gone = copies.gone(&before.known);
             let are_gone = !gone.is_empty();
             let missing = copies.missing().unwrap_or_else(|error| {
-                tracing::warn!(place = %place.display(), %error, "it is not known which definitions were missing");
+                tracing::warn!(place = %place.display(), %error, "cannot read the saved list of missing definitions");
                 BTreeSet::new()
             });
             before.remember(gone, missing);
@@ -558,7 +558,7 @@ impl ServiceFolder {
             copies.write(&self.before());
         } else if let Err(error) = self.reload() {
             // They were reported at the first reading.
-            tracing::debug!(%error, "some definitions have mistakes");
+            tracing::debug!(%error, "some definitions have errors");
         }
     }
 
@@ -620,7 +620,7 @@ impl ServiceFolder {
         if snapshot.in_force() == 0 {
             tracing::warn!(
                 folder = %self.folder.display(),
-                "no service definition found: every application is refused"
+                "no service definition found: every service is refused"
             );
         }
         self.registry.replace(snapshot);

@@ -248,7 +248,7 @@ fn what_cannot_be_served_is_refused_with_its_reason() {
         "Duplicate-4.json: line 0: id 4 is also used by",
         "Groovy-1.json: line 8, key `attributeReleasePolicy.allowedAttributes`: attribute uid",
         "Groovy-1.json: line 14, key `accessStrategy.@class`: GroovyRegistered",
-        "ServiceProvider-3.json: line 7, key `skipValidatingAuthnRequest`: is not supported: requests are always checked",
+        "ServiceProvider-3.json: line 7, key `skipValidatingAuthnRequest`: is not supported: requests are always verified",
     ];
     for (told, expected) in told.iter().zip(expected) {
         assert!(told.starts_with(expected), "{told}\n{expected}");

@@ -35,7 +35,7 @@ pub struct PatternError(pub String);
 /// The match could not be decided: it would take too many steps, or ignoring upper and lower case
 /// would mean something else than in Java.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the pattern cannot be decided for this text")]
+#[error("the pattern cannot be evaluated for this input")]
 pub struct TooHard;
 
 /// How much of the text the pattern must cover.

@@ -370,7 +370,7 @@ impl Federation {
             list("", self.always.join(", ")),
             list("by category: ", categories.join(", ")),
             list(
-                "what services require that are registered by ",
+                "the required attributes of services registered by ",
                 self.requested_from.join(", "),
             ),
             list("never ", self.withheld.join(", ")),

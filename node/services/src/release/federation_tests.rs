@@ -276,7 +276,7 @@ fn a_definition_that_gives_user_names_to_a_whole_federation_gets_a_warning() {
     let persistent = "urn:oasis:names:tc:SAML:2.0:nameid-format:persistent";
     let plain = json!({ "@class": "DefaultRegisteredServiceUsernameProvider" });
     for (policy, format, says) in [
-        (own(json!({})), Value::Null, "only transient names"),
+        (own(json!({})), Value::Null, "only transient NameIDs"),
         (own(json!({})), json!(persistent), "can get the user name"),
         (
             apereo("RefedsRS", json!({})),

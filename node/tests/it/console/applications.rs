@@ -348,7 +348,7 @@ async fn a_saml_application_is_registered_by_its_metadata() {
     };
     for (typed, says) in [
         ("", "Choose the metadata"),
-        ("<html>Sign in", "not the metadata of an application"),
+        ("<html>Sign in", "not valid SP metadata"),
     ] {
         for wish in ["read", "save"] {
             let fields = [("kind", "saml"), ("metadata", typed), ("do", wish)];
@@ -478,7 +478,7 @@ async fn an_application_with_openid_connect_is_shown_its_settings_and_its_secret
     };
     for (address, says) in [
         ("http://gitlab.example.org", "use https"),
-        ("https://*.example.org", "write the whole address"),
+        ("https://*.example.org", "list each URI in full"),
         ("", "Bei dieser Anwendung genügt ihre Basis-URL"),
     ] {
         let answer = send(&mut admin, router, &page, "save", &with(address)).await;

@@ -145,7 +145,7 @@ async fn every_refusal_is_found_by_its_application_with_what_was_wrong() {
         (own(odd.write().text()), "urn:example:odd"),
         (
             own(other_way.write().text()),
-            "in another way than HTTP-POST",
+            "binding other than HTTP-POST",
         ),
         (SentBy::Url(long), "RelayState is longer"),
         (

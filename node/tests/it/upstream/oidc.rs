@@ -209,7 +209,7 @@ async fn only_tokens_that_the_provider_has_signed_count() {
 #[tokio::test]
 async fn a_discovery_document_cannot_lead_elsewhere() {
     for (member, value, says) in [
-        ("issuer", "https://other.example.org", "calls itself"),
+        ("issuer", "https://other.example.org", "reports the issuer"),
         (
             "token_endpoint",
             "http://other.example.org/token",

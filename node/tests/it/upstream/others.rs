@@ -126,7 +126,7 @@ async fn a_header_counts_only_from_the_proxy_with_its_secret_at_its_path() {
             own,
             "missing or wrong",
         ),
-        (named(vouched(Browser::new())), own, "several times"),
+        (named(vouched(Browser::new())), own, "is repeated"),
         (
             vouched(Browser::from("192.0.2.7:1")).with("x-forwarded-for", "127.0.0.1"),
             own,

@@ -48,7 +48,7 @@ async fn a_failed_userinfo_costs_only_its_claims() {
         stage
             .cluster
             .audit_text(0)
-            .contains("accepted, without givenName: userinfo: the answer is 401")
+            .contains("accepted, without givenName: userinfo: the response is 401")
     );
     stage.will_answer("/a/userinfo", 401, "");
     assert_refused(

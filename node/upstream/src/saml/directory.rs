@@ -71,11 +71,16 @@ impl Directory {
             let text = files::read_up_to(path, WHOLE_MAX as u64);
             let text = text.map_err(|error| wrong(error.to_string()))?;
             if text.len() > WHOLE_MAX {
-                return Err(wrong("is larger than 32 MiB; let Castor look providers up, with {0} in saml.metadata_url".to_owned()));
+                return Err(wrong(
+                    "is larger than 32 MiB; use a metadata query (MDQ) URL with {0} \
+                                  in saml.metadata_url"
+                        .to_owned(),
+                ));
             }
             // Metadata that has ended closes its provider, and must not keep the node from starting.
-            let listing = Listing::read(&text, signers.as_deref(), now)
-                .or_else(|error| Listing::read(&text, signers.as_deref(), Timestamp::UNIX_EPOCH).or(Err(error)));
+            let listing = Listing::read(&text, signers.as_deref(), now).or_else(|error| {
+                Listing::read(&text, signers.as_deref(), Timestamp::UNIX_EPOCH).or(Err(error))
+            });
             Ok((Arc::new(listing.map_err(wrong)?), now))
         });
         Ok(Self {
@@ -128,7 +133,7 @@ impl Directory {
             StatusCode::OK => {}
             status => {
                 return Err(invalid(format!(
-                    "saml.metadata_url: the answer is {status}"
+                    "saml.metadata_url: the response is {status}"
                 )));
             }
         }
@@ -194,14 +199,14 @@ impl Directory {
             Some(entity) => meant.find(|one| one.entity_id == entity),
             None if meant.len() > 1 => {
                 return Err(refuse(
-                    "the metadata has several providers; name one in saml.provider",
+                    "the metadata has several IdPs; select one with saml.provider",
                 ));
             }
             None => meant.next(),
         };
         let found = found.ok_or_else(|| refuse("the metadata has no such identity provider"))?;
         if found.valid_until.is_some_and(|end| end <= now) {
-            return Err(invalid("the metadata has expired; get it anew"));
+            return Err(invalid("the metadata has expired; get a current copy"));
         }
         let wanted = &self.settings.categories;
         if !wanted.is_empty() && !found.categories.iter().any(|one| wanted.contains(one)) {
@@ -217,7 +222,7 @@ impl Directory {
         {
             true => Ok(Arc::clone(found)),
             false => Err(invalid(
-                "the metadata has an address without https, or a private one",
+                "the metadata has a URL without https, or with a private address",
             )),
         }
     }

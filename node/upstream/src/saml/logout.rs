@@ -132,13 +132,13 @@ impl Saml {
         let is_here = |to: &String| own.iter().any(|own| address::is_same(own, to));
         if header.issuer != remote.entity_id || !header.destination.as_ref().is_some_and(is_here) {
             return Err(invalid(
-                "the request is of another provider, or for another address",
+                "the request is from another IdP, or for another URL",
             ));
         }
         let age = calls.now.duration_since(header.issue_instant);
         if age.abs() > LIFE + provider.skew() {
             return Err(invalid(format!(
-                "the request is {} s old; compare the clocks",
+                "the request is {} s old; check the clocks",
                 age.as_secs()
             )));
         }

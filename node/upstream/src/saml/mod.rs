@@ -73,9 +73,7 @@ impl Saml {
             })?;
             match key.can_decrypt() {
                 true => Ok(key),
-                false => Err(wrong(
-                    "providers can encrypt only for an RSA key".to_owned(),
-                )),
+                false => Err(wrong("assertion encryption requires an RSA key".to_owned())),
             }
         });
         Ok(Self {
@@ -106,7 +104,10 @@ impl Saml {
         (kind, draft): (Kind, Draft),
         relay_state: Option<&str>,
     ) -> Result<Hop, Failure> {
-        let key = self.keys.first().ok_or_else(|| invalid("no key signs"))?;
+        let key = self
+            .keys
+            .first()
+            .ok_or_else(|| invalid("there is no signing key"))?;
         if binding == REDIRECT {
             let url = binding::redirect::url(to, kind, draft.text(), relay_state, Some(key));
             return url.map(Hop::from).map_err(invalid);
@@ -142,7 +143,7 @@ impl Saml {
             .await?;
         let endpoint = best(&remote.sign_in);
         let endpoint =
-            endpoint.ok_or_else(|| invalid("the metadata has no address for sign-ins"))?;
+            endpoint.ok_or_else(|| invalid("the metadata has no SingleSignOnService URL"))?;
         let message = AuthnRequest {
             header: self.header(provider, calls, request_id(request), &endpoint.location),
             consumer_url: Some(provider.return_url(calls.base)),
@@ -295,6 +296,6 @@ fn refusal(status: &Status, request: &Request) -> Failure {
         None | Some(Detail::RequestUnsupported) if !request.contexts.is_empty() => Cause::Context,
         _ => Cause::Refused,
     };
-    let failure = cause.because(format!("the provider says {code}: {words}"));
+    let failure = cause.because(format!("the IdP returned {code}: {words}"));
     failure.showing(words)
 }

@@ -33,20 +33,20 @@ pub enum NotAccepted {
     Assertions,
     #[error("the response is from another identity provider")]
     Issuer,
-    #[error("the response is for another address")]
+    #[error("the response is for another URL")]
     Destination,
-    #[error("the response is for another service")]
+    #[error("the response is for another audience")]
     Audience,
     /// Our time less the time at which the sender wrote the message, in seconds.
     #[error(
-        "the message does not count at this time, and our clock differs from its time by {0:+} s; begin again, and \
-         compare the clocks"
+        "the message is expired or not yet valid, and this node's clock differs from its \
+         timestamp by {0:+} s; start again, and check the clocks"
     )]
     Time(i64),
-    #[error("the response answers no open request; begin again")]
+    #[error("the response does not match a pending request; start again")]
     Request,
     /// *Security*: it needs no signature, so anybody may have written it.
-    #[error("the identity provider signed nobody in: {0}")]
+    #[error("the identity provider did not authenticate the user: {0}")]
     Refused(Status),
 }
 

@@ -301,7 +301,7 @@ fn a_text_that_is_too_long_has_a_way_out() {
     let long = vec![0; LENGTH_MAX + 1];
     let says = read(&long, &anything(), |_| true).unwrap_err().to_string();
     assert!(
-        says.contains("longer than 256 MiB") && says.contains("MDQ"),
+        says.contains("larger than 256 MiB") && says.contains("MDQ"),
         "{says}"
     );
 }

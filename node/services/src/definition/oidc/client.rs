@@ -34,12 +34,13 @@ pub(super) fn proof(fields: &mut Fields<'_, '_>) -> (ClientProof, Option<KeyPlac
         "private_key_jwt" => return keys(fields),
         "" | "client_secret_basic" | "client_secret_post" => {}
         "client_secret_jwt" => {
-            let says = "has no effect: the application sends the secret itself, as client_secret_basic or client_secret_post \
-                        does";
+            let says = "has no effect: the client must send the secret itself, with \
+                        client_secret_basic or client_secret_post";
             fields.warn_at(METHOD, says);
         }
         "none" if !secrets.is_empty() => {
-            let says = "lets in everybody who knows the clientId, although there is a clientSecret: remove one of them";
+            let says = "lets anyone who knows the clientId authenticate, although there is a \
+                        clientSecret: remove one of them";
             fields.error_at(METHOD, says);
         }
         "none" => {}
@@ -51,8 +52,9 @@ pub(super) fn proof(fields: &mut Fields<'_, '_>) -> (ClientProof, Option<KeyPlac
     // These keys encrypt tokens for the application, or say nothing.
     fields.ignore(&[KEYS]);
     if secrets.is_empty() && method.trim() != "none" {
-        let says = "is missing, so the application must use PKCE with S256: without it, everybody who knows the clientId could \
-                    take its place. If that is meant, write tokenEndpointAuthenticationMethod none";
+        let says = "is missing, so the client must use PKCE with S256: without it, anyone who \
+                    knows the clientId could impersonate it. For a public client, set \
+                    tokenEndpointAuthenticationMethod to none";
         fields.warn_at(SECRET, says);
     }
     match secrets.is_empty() {
@@ -76,7 +78,7 @@ fn secrets(fields: &mut Fields<'_, '_>) -> Vec<Secret> {
         .iter()
         .any(|secret| secret.starts_with("{cas-cipher}"))
     {
-        let says = "is encrypted with a key of Apereo CAS: write the secret itself, as the application has it";
+        let says = "is encrypted with a key of Apereo CAS: write the secret in plain text";
         fields.error_at(SECRET, says);
     } else if secrets.iter().any(|secret| is_expression(secret)) {
         fields.error_at(
@@ -103,8 +105,9 @@ fn keys(fields: &mut Fields<'_, '_>) -> (ClientProof, Option<KeyPlace>) {
             Err(error) => fields.error_at(KEYS, &error.to_string()),
         }
     } else if !text.is_empty() {
-        let says = "must be the key set itself, as text, or a file such as file:/etc/castor/keys/app.jwks. Castor does not \
-                    fetch keys: save those of a URL to a file";
+        let says = "must be the JWKS as a string, or a file such as \
+                    file:/etc/castor/keys/app.jwks. Castor does not fetch keys from a URL: save \
+                    them to a file";
         fields.error_at(KEYS, says);
     }
     (ClientProof::Keys(keys), file)

@@ -84,12 +84,12 @@ fn tell(fields: &mut Fields<'_, '_>, key: &str, others: &[&String], are_all: boo
     };
     if are_all {
         let says = format!(
-            "{names}: Castor hands out no tokens in this way, because others could read the password or the token. Write \
-             {instead}, and set the application to it"
+            "{names}: not supported, because the password or the token could be exposed. Write \
+             {instead}, and configure the client to use it"
         );
         fields.error_at(key, &says);
     } else if !others.is_empty() {
-        let says = format!("{names}: has no effect; the application must use one of the others");
+        let says = format!("{names}: has no effect; the client must use one of the others");
         fields.warn_at(key, &says);
     }
 }

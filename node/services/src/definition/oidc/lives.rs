@@ -37,7 +37,7 @@ fn life(fields: &mut Fields<'_, '_>, key: &str) -> Option<u32> {
         .number("maxActiveTokens")
         .is_some_and(|most| most > 0)
     {
-        let says = "is not supported: remove it, and give tokens a shorter life";
+        let says = "is not supported: remove it, and shorten the token lifetime instead";
         policy.error_at("maxActiveTokens", says);
     }
     policy.finish(Unknown::Refuse);

@@ -89,13 +89,12 @@ fn signing(fields: &mut Fields<'_, '_>) -> KeyKind {
         "" | "RS256" => return KeyKind::Rsa,
         "ES256" => return KeyKind::P256,
         "NONE" => {
-            let says =
-                "would let anybody write tokens: remove it, and let the application check RS256";
+            let says = "would let anyone forge tokens: remove it, and configure the client to verify RS256";
             fields.error_at(KEY, says);
         }
         _ => {
-            let says = "has no effect: tokens are signed with RS256, or with ES256 if that is written here. Set the application \
-                        to the same";
+            let says = "has no effect: tokens are signed with RS256, or with ES256 if that is set \
+                        here. Configure the client to match";
             fields.warn_at(KEY, says);
         }
     }

@@ -7,11 +7,13 @@ use super::super::reader::Fields;
 const REFUSED: [(&str, &str); 7] = [
     (
         "userInfoEncryptedResponseAlg",
-        "answers are protected by https alone; remove it, and set the application to plain answers",
+        "responses are protected by TLS only; remove it, and configure the client for plain \
+         responses",
     ),
     (
         "introspectionEncryptedResponseAlg",
-        "answers are protected by https alone; remove it, and set the application to plain answers",
+        "responses are protected by TLS only; remove it, and configure the client for plain \
+         responses",
     ),
     ("tlsClientAuthSubjectDn", CERTIFICATE),
     ("tlsClientAuthSanDns", CERTIFICATE),
@@ -20,8 +22,8 @@ const REFUSED: [(&str, &str); 7] = [
     ("tlsClientAuthSanEmail", CERTIFICATE),
 ];
 
-const CERTIFICATE: &str =
-    "applications do not sign in with certificates here; use a clientSecret or private_key_jwt";
+const CERTIFICATE: &str = "client authentication with certificates (mTLS) is not available; use a \
+    clientSecret or private_key_jwt";
 
 /// Switches that say what the application gets; the usual value, and what to tell about the other one.
 const SWITCHES: [(&str, bool, &str); 2] = [
@@ -33,7 +35,7 @@ const SWITCHES: [(&str, bool, &str); 2] = [
     (
         "implicit",
         false,
-        "has no effect: the application must use the response type code",
+        "has no effect: the client must use the response type code",
     ),
 ];
 
@@ -64,8 +66,8 @@ const SILENT: [&str; 21] = [
 
 pub(super) fn read(fields: &mut Fields<'_, '_>) {
     if fields.flag("encryptIdToken", false) {
-        let says = "is not supported: tokens go over https to the application itself. Set it to false, here and in the \
-                    application";
+        let says = "is not supported: tokens are sent to the client directly over https. Set it \
+                    to false, here and in the client";
         fields.error_at("encryptIdToken", says);
     }
     for (key, remedy) in REFUSED {
@@ -85,7 +87,8 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) {
         .number("clientSecretExpiration")
         .is_some_and(|end| end > 0)
     {
-        let says = "is not supported: write the date into expirationPolicy, or give the application another secret then";
+        let says = "is not supported: put the date in expirationPolicy, or rotate the client \
+                    secret on that date";
         fields.error_at("clientSecretExpiration", says);
     }
     for (key, says) in [
@@ -95,7 +98,7 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) {
         ),
         (
             "responseMode",
-            "has no effect: the application says in its request how the answer comes, with response_mode",
+            "has no effect: the client chooses with response_mode in its request",
         ),
     ] {
         let text = fields.text(key).unwrap_or_default().to_ascii_lowercase();

@@ -53,11 +53,12 @@ pub(super) fn review(fields: &mut Fields<'_, '_>, uris: &RedirectUris, pattern: 
         }
     };
     if domains.is_empty() && pattern.is_some_and(Pattern::leaves_host_open) {
-        let says = "names no host, so codes for people's accounts could go to anybody: write the redirect URI of the \
-                    application, or several with | between them";
+        let says = "has no host, so authorization codes could be sent to any site: write the \
+                    client's redirect URIs, separated by |";
         fields.error_at(KEY, says);
     } else if pattern.is_some_and(|pattern| !pattern.is_bounded()) {
-        let says = "covers more than the redirect URIs of the application: write exactly these, with | between them";
+        let says =
+            "matches more than the client's redirect URIs: list them exactly, separated by |";
         fields.warn_at(KEY, says);
     }
 }

@@ -31,15 +31,17 @@ pub(super) fn read(fields: &mut Fields<'_, '_>, service_id: &str) -> Subject {
         (false, _) if is_stable => Subject::Stable,
         (false, None) => Subject::Public,
         (false, Some(_)) => {
-            let says = "has no effect without subjectType pairwise, as in Apereo CAS: the application learns the user name";
+            let says = "has no effect without subjectType pairwise, as in Apereo CAS: the client \
+                        receives the user name";
             fields.warn_at(PROVIDER, says);
             Subject::Public
         }
         (true, Some(id)) => Subject::Pairwise { sector, id },
         (true, None) => {
             let says = format!(
-                "pairwise needs a usernameAttributeProvider of the class org.apereo.cas.services.{PAIRWISE}. Without it, Apereo \
-                 CAS tells the application the user name: write public to keep that"
+                "pairwise needs a usernameAttributeProvider of the class \
+                 org.apereo.cas.services.{PAIRWISE}. Without it, Apereo CAS sends the client the \
+                 user name: write public to keep that"
             );
             fields.error_at(KEY, &says);
             Subject::Public
@@ -73,13 +75,13 @@ fn generator(mut provider: Fields<'_, '_>) -> Option<PersistentId> {
         .text("canonicalizationMode")
         .is_some_and(|mode| mode != "NONE")
     {
-        let says = "must be NONE: two people could get the same pseudonym";
+        let says = "must be NONE: two users could get the same pseudonym";
         provider.error_at("canonicalizationMode", says);
     }
     if provider.flag("encryptUsername", false) {
         provider.error_at(
             "encryptUsername",
-            "must be false: a pseudonym tells nothing",
+            "must be false: a pseudonym needs no encryption",
         );
     }
     provider.finish(Unknown::Refuse);

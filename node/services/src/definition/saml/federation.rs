@@ -70,7 +70,8 @@ pub(in super::super) fn policy(
             let by_friendly_name = policy.flag("useFriendlyName", false);
             let allowed = names(policy, "allowedAttributes");
             if by_friendly_name && allowed.is_empty() {
-                let says = "is missing, so a service gets every attribute that it names: list those that it may have";
+                let says = "is missing, so a service receives every attribute that it requests: \
+                            list the allowed ones";
                 policy.warn_at("allowedAttributes", says);
             }
             let choice = Choice::Requested {
@@ -198,8 +199,9 @@ pub(in super::super) fn review(fields: &mut Fields<'_, '_>, service: &mut Regist
         return;
     };
     if service.release.needs_signature() && terms.metadata.signature.is_none() {
-        let says = "releases nothing by category or registrar, because anybody can claim those in metadata that is not \
-                    signed: name the certificate of the federation in metadataSignatureLocation";
+        let says = "releases nothing by category or registrar, because anyone can claim those in \
+                    unsigned metadata: set metadataSignatureLocation to the federation's \
+                    certificate";
         fields.warn_at("attributeReleasePolicy", says);
     }
     let is_own = service.release.federations().next().is_some();
@@ -211,8 +213,8 @@ pub(in super::super) fn review(fields: &mut Fields<'_, '_>, service: &mut Regist
         }
         UsernameSource::Principal if is_own && name_id.format.is_none() => {
             name_id.format = Some(TRANSIENT.to_owned());
-            "has no salt: services get only transient names, and no identifier that needs one. \
-             `castor saml federation add` writes it"
+            "has no salt: services receive only transient NameIDs, and no identifier that needs a \
+             salt. `castor saml federation add` generates one"
         }
         UsernameSource::Principal | UsernameSource::Attribute(_)
             if service.release.reads_provider()

@@ -49,7 +49,7 @@ fn sources(fields: &mut Fields<'_, '_>) -> Vec<MetadataSource> {
 fn of_definition(fields: &mut Fields<'_, '_>, text: &str) -> Option<MetadataSource> {
     const PLACE: &str = "metadataLocation";
     if fields.says(PLACE) {
-        let says = "the definition has its metadata already, as `metadata`: remove one of them";
+        let says = "the definition already has inline `metadata`: remove one of them";
         fields.error_at(PLACE, says);
     }
     fields.ignore(&[PLACE]);
@@ -71,7 +71,7 @@ fn source(place: &str, is_signed: bool) -> Result<MetadataSource, String> {
         return Err("is a script, and scripts are not run; name the metadata itself".to_owned());
     }
     if place.contains("${") || place.contains("#{") {
-        return Err("expressions are not evaluated; write the place itself".to_owned());
+        return Err("expressions are not evaluated; write the location itself".to_owned());
     }
     if let Some(path) = path_of(place) {
         return Ok(MetadataSource::Path(path.into()));
@@ -82,26 +82,26 @@ fn source(place: &str, is_signed: bool) -> Result<MetadataSource, String> {
         let what = if scheme.is_empty() {
             "is not an absolute path".to_owned()
         } else {
-            format!("`{scheme}:` is not a place that Castor reads")
+            format!("`{scheme}:` is not a supported location")
         };
         return Err(format!(
             "{what}; write a file, a folder or a URL, such as file:/etc/castor/saml/app.xml"
         ));
     }
     if !is_web_url(place) {
-        return Err("must be a URL without user name and blanks".to_owned());
+        return Err("must be a URL without a user name or spaces".to_owned());
     }
     if scheme == "http" && !is_signed {
         return Err(
-            "everybody on the way can change what comes over http: use https, or name the signer's certificate in \
-             metadataSignatureLocation"
+            "metadata fetched over http can be modified in transit: use https, or set \
+             metadataSignatureLocation to the signer's certificate"
                 .to_owned(),
         );
     }
     // Otherwise the sender of a request would choose the host that Castor calls.
     let host = place.split('/').nth(2).unwrap_or_default();
     if host.contains('{') {
-        return Err("{0} can stand only after the host".to_owned());
+        return Err("{0} is allowed only after the host".to_owned());
     }
     Ok(if place.contains("{0}") {
         MetadataSource::Query(place.to_owned())
@@ -123,7 +123,7 @@ fn signature(fields: &mut Fields<'_, '_>) -> Option<MetadataSignature> {
         return None;
     };
     if !whole {
-        let says = "has no effect: the whole document must be signed, and not only the part of the provider";
+        let says = "has no effect: the whole document must be signed, not only the SP's entry";
         fields.warn_at(ROOT, says);
     }
     let certificate = path_of(&location).map(PathBuf::from);

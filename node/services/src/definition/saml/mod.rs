@@ -57,7 +57,8 @@ pub(super) fn warn_of_plain_text(fields: &mut Fields<'_, '_>, pattern: &Pattern)
     let is_pattern = text.contains(['\\', '^', '$', '*', '(', '[', '|', '{'])
         || [".+", "?:"].iter().any(|sign| text.contains(sign));
     if !is_pattern && pattern.matches(text) == Ok(false) {
-        let says = "is a pattern that does not cover the entity id as it is written: put \\\\ before each ? and +";
+        let says = "is a pattern that does not match the entity id as it is written: put \\\\ \
+                    before each ? and +";
         fields.warn_at("serviceId", says);
     }
 }
@@ -70,8 +71,8 @@ fn logout(fields: &mut Fields<'_, '_>) -> LogoutTerms {
             _ => None,
         };
         if binding.is_none() {
-            let says = "has no effect, because logouts are answered with HTTP-Redirect or HTTP-POST: the provider's \
-                        metadata decides";
+            let says = "has no effect: logout responses use HTTP-Redirect or HTTP-POST, according \
+                        to the SP's metadata";
             fields.warn_at("logoutResponseBinding", says);
         }
         binding
@@ -94,8 +95,8 @@ fn context_class(fields: &mut Fields<'_, '_>) -> Option<String> {
     if scripted(&class) || class.contains("${") || class.contains("#{") {
         fields.error_at(CONTEXT_CLASS, "scripts are not run; write the class");
     } else if class.starts_with(STANDARD) && !is_known {
-        let says = "would tell the provider what is not true: people sign in here with a password, and perhaps a code or a \
-                    security key; remove it";
+        let says = "would assert a method that Castor does not use: users log in with a password, \
+                    and optionally a code or a security key; remove it";
         fields.error_at(CONTEXT_CLASS, says);
     }
     Some(class)
@@ -115,8 +116,8 @@ pub(super) fn insist(
 ) -> FactorPolicy {
     let context = terms.context_class.as_deref().and_then(Context::find);
     if context.is_none() && terms.context_class.is_some() {
-        let says = "is a class that only the application knows: it is told this, and people are asked for nothing more. For a \
-                    second factor write https://refeds.org/profile/mfa";
+        let says = "is a custom class: Castor asserts it without requiring MFA. To require MFA, \
+                    write https://refeds.org/profile/mfa";
         fields.warn_at(CONTEXT_CLASS, says);
     }
     let Some(context) = context.filter(|context| context.wants_factor()) else {
@@ -124,8 +125,8 @@ pub(super) fn insist(
     };
     let counts = |factor: &Factor| context.factors.contains(factor);
     if factors.bypassed || !(factors.factors.is_empty() || factors.factors.iter().any(counts)) {
-        let says = "stands for a second factor that multifactorPolicy does not ask for, so nobody could sign in; change one of \
-                    them";
+        let says = "implies a second factor that multifactorPolicy does not require, so no user \
+                    could log in; change one of them";
         fields.error_at(CONTEXT_CLASS, says);
     }
     factors.insisting(context.factors)

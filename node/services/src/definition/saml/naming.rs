@@ -53,13 +53,13 @@ fn format(fields: &mut Fields<'_, '_>) -> Option<String> {
     };
     let found = FORMATS.iter().find(begins).filter(|_| is_standard);
     if last == "encrypted" {
-        let says = "names are encrypted only together with the assertion: use encryptAssertions";
+        let says = "NameIDs are encrypted only as part of the assertion: use encryptAssertions";
         fields.error_at(KEY, says);
         return Some(text);
     }
     if found.is_none() && is_standard {
-        let says = "is no format of SAML, such as transient, persistent or emailAddress: people are named as unspecified, as \
-                    in Apereo CAS";
+        let says = "is not a SAML NameID format such as transient, persistent or emailAddress: \
+                    unspecified is used, as in Apereo CAS";
         fields.warn_at(KEY, says);
         return Some(UNSPECIFIED.to_owned());
     }
@@ -101,7 +101,8 @@ pub(super) fn attributes(fields: &mut Fields<'_, '_>) -> AttributeForms {
             None => {
                 let [name, pseudonym] = VALUE_TYPES.map(|(name, _)| name);
                 let says = format!(
-                    "attribute {attribute}: has no effect, because only {name} and {pseudonym} do; the values are texts"
+                    "attribute {attribute}: has no effect, because only {name} and {pseudonym} \
+                     are supported; the values are sent as strings"
                 );
                 fields.warn_at(TYPES, &says);
             }

@@ -12,12 +12,13 @@ const ALGORITHMS: &str = "has no effect: Castor uses RSA or ECDSA with SHA-256, 
 const REFUSED: [(&str, &str); 4] = [
     (
         "skipValidatingAuthnRequest",
-        "requests are always checked, or anybody could send them in the provider's name; remove it, and correct the \
-         certificate in the provider's metadata if its requests are refused",
+        "requests are always verified, or anyone could forge them; remove it, and correct the \
+         certificate in the SP's metadata if its requests are refused",
     ),
     (
         "skipGeneratingAssertionNameId",
-        "an assertion always has a name; to hide who the person is, set requiredNameIdFormat to transient",
+        "an assertion always has a NameID; to hide the user's identity, set requiredNameIdFormat \
+         to transient",
     ),
     (
         "encryptAttributes",
@@ -25,7 +26,8 @@ const REFUSED: [(&str, &str); 4] = [
     ),
     (
         "validateMetadataCertificates",
-        "certificates in metadata are keys, whatever their dates are; remove it, and remove old ones from the metadata",
+        "the validity dates of certificates in metadata are ignored; remove it, and remove old \
+         certificates from the metadata",
     ),
 ];
 
@@ -44,12 +46,12 @@ const IDLE: [(&str, &str, &str); 16] = [
     (
         "signUnsolicitedAuthnRequest",
         "false",
-        "has no effect: a sign-in that begins here has no request",
+        "has no effect: IdP-initiated SSO has no request",
     ),
     (
         "signingCredentialType",
         "X509",
-        "has no effect: a signature always names the certificate",
+        "has no effect: a signature always includes the certificate",
     ),
     (
         "signingSignatureReferenceDigestMethods",
@@ -73,27 +75,27 @@ const IDLE: [(&str, &str, &str); 16] = [
     (
         "subjectLocality",
         "",
-        "has no effect: assertions do not tell where the person is",
+        "has no effect: assertions do not contain the user's IP address",
     ),
     (
         "skipGeneratingSubjectConfirmationRecipient",
         "false",
-        "has no effect: SAML demands the recipient",
+        "has no effect: SAML requires Recipient",
     ),
     (
         "skipGeneratingSubjectConfirmationNotOnOrAfter",
         "false",
-        "has no effect: SAML demands the end of the confirmation",
+        "has no effect: SAML requires NotOnOrAfter in the subject confirmation",
     ),
     (
         "skipGeneratingSubjectConfirmationNotBefore",
         "true",
-        "has no effect: SAML forbids a beginning of the confirmation",
+        "has no effect: SAML forbids NotBefore in the subject confirmation",
     ),
     (
         "skipGeneratingSubjectConfirmationNameId",
         "true",
-        "has no effect: the confirmation never has a name of its own",
+        "has no effect: the subject confirmation never has its own NameID",
     ),
 ];
 
@@ -115,11 +117,12 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) {
     }
     fields.refuse_if_set(
         "metadataCriteriaEntityAttributes",
-        "it limits which providers are trusted; select them by their entity ids, with metadataCriteriaPattern",
+        "it limits which SPs are trusted; select them by entity id with metadataCriteriaPattern",
     );
     fields.refuse_if_set(
         "idpMetadataLocation",
-        "the cluster has the same keys for all providers; remove it, and give the provider the metadata of the cluster",
+        "the cluster uses the same keys for all SPs; remove it, and give the SP the cluster's \
+         metadata",
     );
     for (key, usual, says) in IDLE {
         let texts = fields.texts(key).unwrap_or_default();

@@ -20,8 +20,8 @@ pub(super) fn signing(fields: &mut Fields<'_, '_>) -> SigningTerms {
         sha1: sha1(fields),
     };
     if (terms.assertions, terms.responses) == (Signs::Never, Signs::Never) {
-        let says = "leaves nothing signed together with signResponses, and anybody could write such an answer: Castor signs \
-                    the assertion";
+        let says = "together with signResponses leaves nothing signed, so anyone could forge a \
+                    response: Castor signs the assertion";
         fields.warn_at("signAssertions", says);
     }
     terms
@@ -67,7 +67,8 @@ fn algorithm(fields: &mut Fields<'_, '_>) -> Option<SigningAlgorithm> {
     let found = wanted.into_iter().find(is_listed);
     if found.is_none() {
         let says = format!(
-            "names no algorithm that Castor signs with, {} or {}: it signs with SHA-256 all the same",
+            "lists neither supported signature algorithm, {} or {}: Castor signs with SHA-256 \
+             anyway",
             SigningAlgorithm::RsaSha256.uri(),
             SigningAlgorithm::EcdsaSha256.uri()
         );
@@ -83,8 +84,8 @@ fn sha1(fields: &mut Fields<'_, '_>) -> Sha1 {
     if !listed.iter().any(|uri| uri.trim() == RSA_SHA1) {
         return Sha1::Refused;
     }
-    let says = "accepts requests that are signed with SHA-1, which somebody with much computing power could forge: remove \
-                it as soon as the provider signs with SHA-256";
+    let says = "accepts requests signed with SHA-1, which can be forged: remove it as soon as the \
+                SP signs with SHA-256";
     fields.warn_at(KEY, says);
     Sha1::Accepted
 }
@@ -116,7 +117,8 @@ pub(super) fn encryption(fields: &mut Fields<'_, '_>) -> EncryptionTerms {
         if always && !listed.is_empty() {
             let [first, second, ..] = Cipher::ALL.map(Cipher::uri);
             let says = format!(
-                "names no algorithm that Castor encrypts with, {first} or {second}: it uses what the metadata lists"
+                "lists neither supported encryption algorithm, {first} or {second}: Castor uses \
+                 what the metadata lists"
             );
             fields.warn_at(LIST, &says);
         }
