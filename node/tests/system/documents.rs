@@ -142,7 +142,7 @@ fn of_two_edits_in_a_divided_cluster_one_is_in_force_and_the_other_is_named() {
         );
         let history = run(&demo, node, &["services", "history", "7001"]);
         assert!(names.contains("There"), "the later one: {history}");
-        assert!(says.contains("not in force"), "{says}");
+        assert!(says.contains("was overwritten"), "{says}");
     }
     until_both_are_named(&demo, &twins);
 }
@@ -171,8 +171,9 @@ fn connect(demo: &Demo, node: usize, name: &str) -> String {
 
 /// Waits until every node names both definitions of an application, and counts the older one.
 fn until_both_are_named(demo: &Demo, [older, newer]: &[String; 2]) {
-    let expected =
-        format!("The oldest counts, Older (definition {older}): delete Newer (definition {newer})");
+    let expected = format!(
+        "the oldest, Older (definition {older}), is used: delete Newer (definition {newer})"
+    );
     wait::until(&expected, READY_LIMIT, || {
         let is_named = |node| run(demo, node, &["saml", "list", "--json"]).contains(&expected);
         (0..3).all(is_named).then_some(())

@@ -116,7 +116,8 @@ pub(crate) fn find_provider(
         match at_node::name_at(&client, entity_id, person) {
             Ok(answer) => told = answer,
             Err(error) => say(&format!(
-                "{entity_id} may know {} by another name, which only a running node can tell: {error:#}",
+                "{entity_id} may have a stored NameID for {}, which only a running node can show: \
+                 {error:#}",
                 person.id
             )),
         }
@@ -186,7 +187,7 @@ pub(crate) fn as_text(found: &Found) -> String {
         let names = releases(service);
         out.push('\n');
         if let Some(ways) = ways(service) {
-            let _ = writeln!(out, "sign-in: {}", harmless(&ways));
+            let _ = writeln!(out, "login: {}", harmless(&ways));
         }
         let _ = writeln!(out, "releases: {}", harmless(&names));
     }
@@ -198,20 +199,20 @@ pub(crate) fn as_text(found: &Found) -> String {
         let name_id = found.person.as_ref().and_then(|one| one.name_id.as_ref());
         match name_id {
             None => {
-                let _ = writeln!(out, "user name there: {}", harmless(&released.user));
+                let _ = writeln!(out, "released user name: {}", harmless(&released.user));
             }
             Some(name) => {
                 let value = name
                     .value
                     .as_deref()
-                    .unwrap_or("another one for each session");
+                    .unwrap_or("different for each session");
                 let format = harmless(name.short_format());
-                let _ = writeln!(out, "name there: {} ({format})", harmless(value));
+                let _ = writeln!(out, "NameID: {} ({format})", harmless(value));
             }
         }
         if let Some(stored) = name_id.and_then(|name| name.stored.as_ref()) {
             let stored = harmless(stored);
-            let _ = writeln!(out, "name there, if it asks for a persistent one: {stored}");
+            let _ = writeln!(out, "NameID, if the SP asks for a persistent one: {stored}");
         }
         for (name, values) in &released.attributes {
             let _ = writeln!(out, "{}: {}", harmless(name), harmless(&values.join(", ")));
@@ -275,7 +276,7 @@ fn ways(service: &RegisteredService) -> Option<String> {
         (true, names) if names.is_empty() => None,
         (true, names) => Some(format!("with a password, or at {names}")),
         (false, names) if names.is_empty() => {
-            Some("not with a password, only at another provider".to_owned())
+            Some("not with a password, only at an external IdP".to_owned())
         }
         (false, names) => Some(format!("not with a password, only at {names}")),
     }
@@ -341,7 +342,7 @@ mod tests {
         let counts: Vec<&str> = text.lines().skip(1).take(2).map(|l| &l[..3]).collect();
         assert_eq!(counts, ["yes", "no "], "{text}");
         assert!(
-            text.contains("releases: mail\nuser name there: lee\nmail: l@x\n"),
+            text.contains("releases: mail\nreleased user name: lee\nmail: l@x\n"),
             "{text}"
         );
     }
@@ -354,8 +355,8 @@ mod tests {
             "multifactorAuthenticationProviders": ["java.util.HashSet", ["mfa-gauth"]]}}"#
         );
         for (definition, says) in [
-            (&*bank, "mfa-gauth, because the definition demands it"),
-            (A, "none, because no rule means this person"),
+            (&*bank, "mfa-gauth, because the definition requires it"),
+            (A, "none, because no rule matches this user"),
             (STUDENTS, ""),
         ] {
             let (text, _) = said(&[definition], "https://a.edu/x", Some("lee"));
@@ -372,7 +373,7 @@ mod tests {
                 "@class": "org.apereo.cas.services.DefaultRegisteredServiceDelegatedAuthenticationPolicy"}}"#;
         let (text, refused) = said(&[exclusive], "https://a.edu/x", None);
         assert!(
-            text.contains("sign-in: not with a password, only at entra\n"),
+            text.contains("login: not with a password, only at entra\n"),
             "{text}"
         );
         assert_eq!(refused, None);
@@ -380,7 +381,7 @@ mod tests {
             .1
             .unwrap();
         assert!(
-            refused.starts_with("lee is refused: it takes no password"),
+            refused.starts_with("lee is refused: it allows only external IdPs"),
             "{refused}"
         );
     }
@@ -407,7 +408,10 @@ mod tests {
         assert!(refusal(&found).unwrap().starts_with("lee is refused"));
         let found =
             trial::at_provider(&snapshot, ("urn:mace:other", SamlTrial::default()), None, 0);
-        assert_eq!(refusal(&found).unwrap(), "refused: no definition covers it");
+        assert_eq!(
+            refusal(&found).unwrap(),
+            "refused: no service definition matches"
+        );
     }
 
     #[test]
@@ -420,12 +424,17 @@ mod tests {
     #[test]
     fn a_refusal_has_its_reason() {
         for (definitions, url, user, part) in [
-            (&[A][..], "https://b.edu/", None, "no definition covers it"),
+            (
+                &[A][..],
+                "https://b.edu/",
+                None,
+                "no service definition matches",
+            ),
             (
                 &[A],
                 "https://a.edu/",
                 Some("nobody"),
-                "nobody of this name can sign in with the users file",
+                "no user of this name in the users file can log in",
             ),
             (
                 &[STUDENTS],
@@ -437,9 +446,9 @@ mod tests {
                 &[r#""serviceId": "^https://a.*", "logoutType": 1"#],
                 "https://a.edu/",
                 None,
-                "is refused",
+                "its definition is invalid",
             ),
-            (&[A, WIDE], "https://a.edu:443/", None, "as servers read it"),
+            (&[A, WIDE], "https://a.edu:443/", None, "normalized form"),
         ] {
             let refused = said(definitions, url, user).1.unwrap_or_default();
             assert!(refused.contains(part), "{url}: {refused}");

@@ -209,7 +209,7 @@ async fn only_tokens_that_the_provider_has_signed_count() {
 #[tokio::test]
 async fn a_discovery_document_cannot_lead_elsewhere() {
     for (member, value, says) in [
-        ("issuer", "https://other.example.org", "calls itself"),
+        ("issuer", "https://other.example.org", "reports the issuer"),
         (
             "token_endpoint",
             "http://other.example.org/token",
@@ -316,7 +316,7 @@ async fn a_fresh_sign_in_is_asked_for_and_checked() {
         for old in [json!({}), json!({ "auth_time": now - 600 })] {
             assert_refused(
                 &stage.sign_in(&mut Browser::new(), ("a", login), old).await,
-                "needs a new sign-in",
+                "needs a fresh login",
             );
         }
         let back = stage
