@@ -1,5 +1,5 @@
 # Alert rules for Prometheus 2.42 and later. docs/operating/monitoring.md says how to install them, and
-# docs/reference/alerts.md has the runbook of each alert.
+# docs/reference/alerts.md has the runbook of each alert, which is generated from the comments with two hash signs.
 #
 # severity: critical = wake somebody, warning = look at it during the day, info = when there is time.
 #
@@ -88,24 +88,31 @@ groups:
 
   - name: castor-nodes
     rules:
+      ## Prometheus has no Castor targets, so no other alert can fire. Check *Status, Targets* in Prometheus. The job name must match the
+      ## one in the first rule.
       - alert: CastorTargetsAbsent
         expr: absent(instance:castor_up)
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: Prometheus knows no Castor node.
+          summary: Prometheus has no Castor targets.
           description: No target has the job that the rules watch, so no other alert can fire.
           runbook_url: docs/reference/alerts.md#castortargetsabsent
+
+      ## No node accepts requests, and no user can log in. Follow
+      ## [All requests get 503](../operating/troubleshooting.md#all-requests-get-503).
       - alert: CastorDown
         expr: count by (job) (instance:castor_up) unless count by (job) (castor_ready == 1)
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: No Castor node takes requests.
-          description: "None of the {{ $value }} nodes of {{ $labels.job }} is ready: nobody can sign in."
+          summary: No Castor node accepts requests.
+          description: "None of the {{ $value }} nodes of {{ $labels.job }} is ready: no user can log in."
           runbook_url: docs/reference/alerts.md#castordown
+
+      ## One node holds the only copy of all sessions. Do not restart it. Start the other nodes, which copy the sessions from it.
       - alert: CastorOneNodeLeft
         expr: count by (job) (castor_ready == 1) == 1 and count by (job) (instance:castor_up) > 1
         for: 5m
@@ -113,8 +120,18 @@ groups:
           severity: critical
         annotations:
           summary: Only one Castor node is left.
-          description: "One node of {{ $labels.job }} does all the work. If it fails, everybody has to sign in again."
+          description: "One node of {{ $labels.job }} does all the work. If it fails, all users must log in again."
           runbook_url: docs/reference/alerts.md#castoronenodeleft
+
+      ## Prometheus cannot reach the node. The process, its host or the network is down, and the other nodes have taken over.
+      ##
+      ## `castor status` on another node shows a killed node as `dead` after [about two seconds](../concepts/availability.md#a-node-fails).
+      ## systemd restarts it within seconds, so this alert means that the node is not recovering by itself.
+      ##
+      ## - Run `systemctl status castor` on the host to see whether
+      ##   [it fails to start](../operating/troubleshooting.md#a-node-does-not-start).
+      ## - If it is running, check the firewall, `ops.listen` and `ops.allow`.
+      ## - If the host is permanently gone, [remove the node](../operating/cluster.md#removing-a-node) and its target.
       - alert: CastorNodeDown
         expr: |
           (instance:castor_up == 0)
@@ -126,6 +143,9 @@ groups:
           summary: Prometheus does not reach a Castor node.
           description: "{{ or $labels.name $labels.instance }} does not answer."
           runbook_url: docs/reference/alerts.md#castornodedown
+
+      ## The node is running but accepts no requests. `castor status` on the node
+      ## [says why](../operating/troubleshooting.md#a-node-is-not-ready).
       - alert: CastorNodeNotReady
         expr: |
           (castor_ready == 0 unless on (job, instance) instance:castor_isolated)
@@ -134,9 +154,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A Castor node takes no requests.
+          summary: A Castor node accepts no requests.
           description: "{{ or $labels.name $labels.instance }} runs, but is not ready."
           runbook_url: docs/reference/alerts.md#castornodenotready
+
+      ## The cluster has more nodes than Prometheus has targets. Find the missing node with `castor status`, and add it to `scrape_configs`.
       - alert: CastorNodeNotWatched
         expr: |
           max by (job) (sum by (job, instance) (castor_cluster_members{state!="dead"}))
@@ -148,6 +170,17 @@ groups:
           summary: Prometheus does not watch all nodes of the cluster.
           description: "{{ $labels.job }} has {{ $value }} nodes, and Prometheus has fewer targets."
           runbook_url: docs/reference/alerts.md#castornodenotwatched
+
+      ## Prometheus reaches the node, but the node reaches none of its peers, so it misses their logins and logouts. The description lists
+      ## the unreachable peers and seeds. [The effect on users](../concepts/availability.md#network-partitions-and-split-brain) depends on
+      ## the reverse proxy.
+      ##
+      ## - Open the cluster port, 8445/udp, in both directions. If the node is new, check the firewalls of the other nodes.
+      ## - If the description lists seeds, look up [their reasons](#castorseedunreachable).
+      ## - Otherwise follow [Nodes do not find each other](../operating/troubleshooting.md#nodes-do-not-find-each-other).
+      ##
+      ## The alert does not fire for the last survivor when all other targets are down. In a two-node cluster, a broken link isolates both
+      ## nodes.
       - alert: CastorNodeIsolated
         expr: instance:castor_node:info and on (job, instance) instance:castor_isolated
         for: 1m
@@ -165,6 +198,13 @@ groups:
             Seed {{ .Labels.seed }}: {{ .Labels.reason }}.
             {{- end }}
           runbook_url: docs/reference/alerts.md#castornodeisolated
+
+      ## Some nodes cannot reach each other, and no dead or isolated node explains it. One alert covers the whole cluster, and its
+      ## description lists the broken links.
+      ##
+      ## - Check *Who reaches whom* on the dashboard, and follow
+      ##   [Nodes do not find each other](../operating/troubleshooting.md#nodes-do-not-find-each-other).
+      ## - If you have retired a node and its target, also [remove it from the cluster](../operating/cluster.md#removing-a-node).
       # One alert for the cluster, because neither end of a broken link is known to be at fault.
       - alert: CastorPeerDead
         expr: job:castor_links_down:max
@@ -179,6 +219,17 @@ groups:
             {{ .Labels.name }} does not reach {{ .Labels.peer }}.
             {{- end }}
           runbook_url: docs/reference/alerts.md#castorpeerdead
+
+      ## The entry of `cluster.seeds` in the label `seed` has not answered since the nodes in the description started.
+      ##
+      ## | reason | meaning | remedy |
+      ## |---|---|---|
+      ## | `silent` | Nothing answers at the address | Check the address and the firewall. If the node is permanently gone, remove it from `cluster.seeds` |
+      ## | `unresolved` | The name does not resolve | Check the name and the DNS resolver |
+      ## | `refused` | A node refuses the connection | Look up [the cause](messages.md#cluster-connection-errors) that the log gives |
+      ##
+      ## Prometheus cannot map a seed to a node. The alert therefore fires only if a node misses more seeds than the alerts for dead nodes,
+      ## isolated nodes and broken links account for.
       # A seed is an address and has no node name. So each missing node, and each peer that is not reached, explains one seed.
       - alert: CastorSeedUnreachable
         expr: |
@@ -206,6 +257,8 @@ groups:
 
   - name: castor-replication
     rules:
+      ## The node is reachable, but its replication lag exceeds 10 s. If another node died, this one would lack that node's latest sessions
+      ## and logouts. Check the host for overload and the network for packet loss.
       # Names the node that is behind. An unreachable node acknowledges nothing, and has another alert. A node of an older
       # release does not say which peers it reaches, so the second part names the node that waits.
       - alert: CastorReplicationBehind
@@ -228,6 +281,9 @@ groups:
             {{ if $labels.name }}{{ $labels.name }} has not acknowledged changes for {{ $value | humanizeDuration }}.
             {{- else }}{{ $labels.instance }} has waited for {{ $value }} other nodes for more than 10 s.{{ end }}
           runbook_url: docs/reference/alerts.md#castorreplicationbehind
+
+      ## Two nodes had different states for a ticket, for no known reason, and have repaired the difference. Keep the logs of all nodes, and
+      ## [report the bug](../../CONTRIBUTING.md). If the logs of several nodes name the same peer, restart that peer.
       - alert: CastorDivergence
         expr: |
           (increase(castor_replication_divergence_total[1h]) > 0)
@@ -238,6 +294,8 @@ groups:
           summary: Two Castor nodes had different states of a ticket.
           description: "{{ or $labels.name $labels.instance }} differed from {{ $labels.peer }} for no known reason."
           runbook_url: docs/reference/alerts.md#castordivergence
+
+      ## A ticket may have been accepted twice. Proceed as for [CastorDivergence](#castordivergence).
       - alert: CastorClaimConflict
         expr: |
           (increase(castor_claim_decided_conflict_total[1h]) > 0)
@@ -248,6 +306,9 @@ groups:
           summary: A ticket may have been valid twice.
           description: "{{ or $labels.name $labels.instance }} has seen two different decisions about one ticket."
           runbook_url: docs/reference/alerts.md#castorclaimconflict
+
+      ## A peer has sent impossible messages. The node in the alert logs the peer's name and the reason, and ignores the peer until it
+      ## restarts. Restart the peer. Check that it runs the same release, and that no other node has its name.
       - alert: CastorPeerFenced
         expr: |
           (increase(castor_replication_peers_fenced_total[1h]) > 0)
@@ -258,6 +319,9 @@ groups:
           summary: A Castor node sends inconsistent data.
           description: "{{ or $labels.name $labels.instance }} ignores another node until that one restarts."
           runbook_url: docs/reference/alerts.md#castorpeerfenced
+
+      ## The node has detected and repaired an internal fault in its memory or code. Look up [the log message](messages.md#cluster), restart
+      ## the node, and report the bug.
       - alert: CastorFault
         expr: |
           (
@@ -273,6 +337,9 @@ groups:
           summary: A Castor node has repaired a fault of its own.
           description: "A counter of {{ or $labels.name $labels.instance }} that must stay 0 has risen."
           runbook_url: docs/reference/alerts.md#castorfault
+
+      ## The clock of this host differs from all others. This affects logs and certificates, but not sessions.
+      ## [Check time synchronization](../operating/troubleshooting.md#a-clock-is-wrong) with `timedatectl`.
       # The host whose clock is wrong differs from all others; each of those differs from one.
       - alert: CastorClockWrong
         expr: |
@@ -288,6 +355,8 @@ groups:
 
   - name: castor-files
     rules:
+      ## A certificate is about to expire. The label `cert` is `cluster` for the one that peers check, and `http` for the one that the
+      ## reverse proxy checks. They refuse the node once it has expired. [Renew it](../operating/keys.md#renewing-tls-certificates).
       - alert: CastorCertificateExpires
         expr: |
           (castor_certificate_expiry_timestamp_seconds - time() < 14 * 86400)
@@ -308,6 +377,15 @@ groups:
           summary: A certificate of a Castor node expires soon.
           description: "The certificate {{ $labels.cert }} of {{ or $labels.name $labels.instance }} expires in {{ $value | humanizeDuration }}."
           runbook_url: docs/reference/alerts.md#castorcertificateexpires
+
+      ## The node is running with incomplete data. `castor status` shows which case applies.
+      ##
+      ## | cause | effect | remedy |
+      ## |---|---|---|
+      ## | A file has an error | A user, a service or a setting is missing | Correct the file and line that `castor status` names |
+      ## | Many users or definitions have vanished from their files at once | Sessions continue, and the last good definitions stay in effect | Repair the file or folder. If the removal was intended, run [`castor config confirm`](../operating/users.md#change-or-remove-a-user) |
+      ## | A [directory](../operating/directory.md#failover-and-outages) has been unusable since the node started, or does not return many logged-in users | | Check the setting that `castor status` names. If the users were removed on purpose, run `castor sessions end` for them |
+      ## | SAML metadata cannot be refreshed | | See [CastorSamlMetadataNotRenewed](#castorsamlmetadatanotrenewed) |
       - alert: CastorDegraded
         expr: |
           (castor_degraded == 1)
@@ -316,9 +394,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A Castor node leaves out something that has a mistake.
-          description: "{{ or $labels.name $labels.instance }} works without a user, an application, a setting or a directory."
+          summary: A Castor node is running with incomplete data.
+          description: "{{ or $labels.name $labels.instance }} ignores an invalid user, service or setting, or runs without a directory."
           runbook_url: docs/reference/alerts.md#castordegraded
+
+      ## The node cannot [refresh SAML metadata](../operating/saml.md#fetch-metadata). The server does not respond, or the document is older
+      ## than the previous one, has expired, or is signed with another key. `castor saml list` on the node shows the cause, and when the
+      ## last good copy expires. After that, logins to these SPs fail.
+      ##
+      ## If the publisher has announced a new key, [add its certificate](../operating/saml.md#when-the-publisher-changes-its-key). Otherwise
+      ## contact the publisher.
       - alert: CastorSamlMetadataNotRenewed
         expr: |
           (castor_saml_metadata_failing_sources > 0)
@@ -328,8 +413,12 @@ groups:
           severity: warning
         annotations:
           summary: Castor gets no new SAML metadata from a server.
-          description: "{{ or $labels.name $labels.instance }} cannot fetch the metadata of a federation or an application, or has to refuse it."
+          description: "{{ or $labels.name $labels.instance }} cannot fetch the metadata of a federation or an SP, or has rejected it."
           runbook_url: docs/reference/alerts.md#castorsamlmetadatanotrenewed
+
+      ## The node has failed to fetch the metadata or keys of an [external IdP](../operating/upstream.md) for two hours, or since it
+      ## started. `castor doctor` [shows the cause](doctor.md#upstream-metadata). If the node has never had them, logins at this IdP fail on
+      ## this node.
       # A node fetches it every hour, and after a failure every minute.
       - alert: CastorUpstreamMetadataNotRenewed
         expr: |
@@ -339,17 +428,23 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Castor gets no new metadata from another provider.
-          description: "{{ or $labels.name $labels.instance }} cannot fetch the metadata or the keys of {{ $labels.provider }}, or has to refuse them."
+          summary: Castor gets no new metadata from an external IdP.
+          description: "{{ or $labels.name $labels.instance }} cannot fetch the metadata or the keys of {{ $labels.provider }}, or has rejected them."
           runbook_url: docs/reference/alerts.md#castorupstreammetadatanotrenewed
+
+      ## The last certificate in the metadata of an external SAML IdP expires within 14 days. Ask its operators when they will publish a new
+      ## one. If you keep the metadata in `saml.metadata_file`, replace that file when they do.
       - alert: CastorUpstreamCertificateExpires
         expr: min by (job, provider) (castor_upstream_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         labels:
           severity: warning
         annotations:
-          summary: The certificate of another provider expires soon.
+          summary: The certificate of an external IdP expires soon.
           description: "The last certificate of {{ $labels.provider }} expires in {{ $value | humanizeDuration }}."
           runbook_url: docs/reference/alerts.md#castorupstreamcertificateexpires
+
+      ## A changed file has an error, so the node keeps the old content or loads only the valid entries. The log
+      ## [names the file](messages.md#files-and-configuration). Correct it, and the node reloads it.
       - alert: CastorReloadRefused
         expr: |
           (castor_config_reload_success == 0)
@@ -359,8 +454,12 @@ groups:
           severity: warning
         annotations:
           summary: A Castor node has refused a changed file.
-          description: "{{ or $labels.name $labels.instance }} works with the old content of a file."
+          description: "{{ or $labels.name $labels.instance }} keeps the old content of a file."
           runbook_url: docs/reference/alerts.md#castorreloadrefused
+
+      ## The nodes have run different releases for longer than a rolling upgrade takes. The upgrade was interrupted, or a host was missed.
+      ## `castor status` on each node shows its version. [Upgrade the remaining nodes](../operating/cluster.md#rolling-upgrade), or roll
+      ## back.
       - alert: CastorMixedVersions
         expr: count by (job) (count by (job, version, revision) (castor_build_info)) > 1
         for: 2h
@@ -370,6 +469,9 @@ groups:
           summary: The Castor nodes run different releases.
           description: "{{ $labels.job }} runs {{ $value }} releases, for longer than an upgrade takes."
           runbook_url: docs/reference/alerts.md#castormixedversions
+
+      ## The nodes still write the formats of the old release, although all of them may run the new one. When you are sure that you will not
+      ## roll back, [finish the upgrade](../operating/cluster.md#finishing-an-upgrade).
       - alert: CastorUpgradeOpen
         expr: max by (job) (castor_cluster_upgrade_state{state="open"}) == 1
         for: 7d
@@ -377,20 +479,30 @@ groups:
           severity: info
         annotations:
           summary: An upgrade of the Castor cluster is not finished.
-          description: "{{ $labels.job }} can still go back to the previous release, and does not use all of the new one."
+          description: "{{ $labels.job }} can still be rolled back, and still writes the formats of the previous release."
           runbook_url: docs/reference/alerts.md#castorupgradeopen
 
   - name: castor-capacity
     rules:
+      ## The cluster is approaching `tickets.max_sessions`, at which it refuses new logins. The label `kind` is `tgt` for sessions and `pgt`
+      ## for proxy-granting tickets.
+      ##
+      ## If the number of users has not grown, a service or script may be logging in repeatedly without reusing its session.
+      ## `castor audit tail` shows logins until you press Ctrl-C. Otherwise raise the limit on all nodes, if they have
+      ## [enough memory](../operating/capacity.md#memory).
       - alert: CastorSessionsNearLimit
         expr: max by (job, kind) (castor_tickets / castor_tickets_limit) > 0.8
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: The Castor cluster has almost as many sessions as it may.
+          summary: The Castor cluster is near its session limit.
           description: "Tickets of the kind {{ $labels.kind }} in {{ $labels.job }} are at {{ $value | humanizePercentage }} of the limit."
           runbook_url: docs/reference/alerts.md#castorsessionsnearlimit
+
+      ## Tickets use more than 80 % of `castor_ticket_store_limit_bytes`. At the limit, logins fail with 507, and existing sessions
+      ## continue. [Give all nodes more memory](../operating/capacity.md#the-memory-limit), or look for a client that logs in repeatedly, as
+      ## for [CastorSessionsNearLimit](#castorsessionsnearlimit).
       - alert: CastorTicketStoreNearLimit
         expr: max by (job) (castor_ticket_store_bytes / (castor_ticket_store_limit_bytes > 0)) > 0.8
         for: 5m
@@ -400,6 +512,13 @@ groups:
           summary: The tickets of the Castor cluster are near their memory limit.
           description: "The ticket store of {{ $labels.job }} is at {{ $value | humanizePercentage }} of its limit. At 100% logins are refused."
           runbook_url: docs/reference/alerts.md#castorticketstorenearlimit
+
+      ## At the current growth of the weekly peaks, the resource in the label `figure` reaches its limit within six weeks. The alert also
+      ## fires if a peak of the last 90 days has reached 95 % of the limit. For `processor`, the limit is what remains after the worst loss
+      ## of a node or zone.
+      ##
+      ## Run [`castor capacity`](../operating/capacity.md#checking-a-running-cluster) for advice. The alert resolves within an hour of the
+      ## remedy.
       # Six weeks, as `castor capacity` has it. Every node judges the whole cluster once an hour.
       - alert: CastorCapacityRunsOut
         expr: min by (job, figure) (castor_capacity_left_seconds) < 42 * 86400
@@ -410,6 +529,10 @@ groups:
           summary: The Castor cluster reaches a limit within weeks.
           description: "At the present trend, {{ $labels.job }} reaches its limit for {{ $labels.figure }} in {{ $value | humanizeDuration }}."
           runbook_url: docs/reference/alerts.md#castorcapacityrunsout
+
+      ## After the loss of a node or zone, the peak of the last 90 days would use more than 80 % of the remaining CPUs.
+      ## [`castor capacity`](../operating/capacity.md#checking-a-running-cluster) says whether one more node is enough. If the peak was a
+      ## load test, [delete those hours](operations.md#the-peaks-file).
       # A load that is high and flat has no trend, and so no date.
       - alert: CastorCapacityShort
         expr: max by (job) (castor_capacity_peak_ratio{figure="processor"}) > 0.8
@@ -417,9 +540,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The Castor cluster could hardly carry its peak after a loss.
-          description: "After the worst loss, the peak of {{ $labels.job }} would take {{ $value | humanizePercentage }} of the processors."
+          summary: The Castor cluster has too little CPU for its peak after a node loss.
+          description: "After the worst loss, the peak of {{ $labels.job }} would use {{ $value | humanizePercentage }} of the CPUs."
           runbook_url: docs/reference/alerts.md#castorcapacityshort
+
+      ## The node is running out of file descriptors, and accepts no connections at the limit. Raise `LimitNOFILE` in the
+      ## [systemd unit](../operating/castor.service) above `http.max_connections`. If usage grows while traffic does not, check that the
+      ## reverse proxy closes its connections.
       - alert: CastorOpenFilesNearLimit
         expr: |
           (process_open_fds / process_max_fds > 0.8 and on (job, instance) castor_ready)
@@ -428,12 +555,32 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A Castor node has almost as many open files as it may.
+          summary: A Castor node is near its limit of open files.
           description: "{{ or $labels.name $labels.instance }} is at {{ $value | humanizePercentage }} of its limit for files and connections."
           runbook_url: docs/reference/alerts.md#castoropenfilesnearlimit
 
-  - name: castor-people
+  - name: castor-users
     rules:
+      ## Users or services get errors that the reverse proxy does not hide by retrying. The dashboard breaks down all errors by status.
+      ##
+      ## | status | cause | remedy |
+      ## |---|---|---|
+      ## | 500 | an internal error | Find it in the node's log, and report the bug |
+      ## | 503 | passwords cannot be checked | [CastorSignInsFail](#castorsigninsfail) |
+      ## | 503 | the node cannot reach the quorum for a ticket | [CastorPeerDead](#castorpeerdead) |
+      ## | 507 | too many sessions | [CastorSessionsNearLimit](#castorsessionsnearlimit), [CastorTicketStoreNearLimit](#castorticketstorenearlimit) |
+      ##
+      ## A node cannot know whether a retry succeeded at another node, so the rule estimates:
+      ##
+      ## | response | counted as an error |
+      ## |---|---|
+      ## | any response from a node that is not ready | never |
+      ## | 503 to a GET request or a validation | only if all nodes that receive requests return it, and there is no partition |
+      ## | 503 to an OIDC or SAML POST request | the same while the node hands requests back to nginx, otherwise always |
+      ## | any other 5xx, such as 503 to a password | always |
+      ##
+      ## The alert therefore misses some 503s during a partition, or behind a proxy that never retries. Behind HAProxy, it includes OIDC and
+      ## SAML POST requests that were retried. The proxy's access log has the exact numbers.
       # At least 3 requests a minute, so that one failure at night wakes nobody.
       - alert: CastorErrors
         expr: |
@@ -443,9 +590,17 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: People see errors of Castor.
+          summary: Users get errors from Castor.
           description: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail."
           runbook_url: docs/reference/alerts.md#castorerrors
+
+      ## Response times are high. The table on the dashboard shows whether one node or all are affected.
+      ##
+      ## | observation | remedy |
+      ## |---|---|
+      ## | One node is slow | Check CPU, memory and other processes on its host |
+      ## | All nodes are slow, with busy CPUs | They are checking passwords. See [Capacity](../operating/capacity.md#cpus) |
+      ## | All nodes are slow, with idle CPUs, and `castor_ldap_waiting` rises | [The directory is slow](../operating/directory.md#failover-and-outages) |
       - alert: CastorSlow
         expr: |
           job:castor_http_requests_slow:rate5m / job:castor_http_requests:rate5m > 0.05
@@ -454,9 +609,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: People wait for Castor.
+          summary: Castor responds slowly.
           description: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} take longer than 2.5 s."
           runbook_url: docs/reference/alerts.md#castorslow
+
+      ## Users with the correct password cannot log in. The label `handler` names the directory or the users file.
+      ##
+      ## | `outcome` | cause | see |
+      ## |---|---|---|
+      ## | `unavailable` | The directory does not respond | [Directory](../operating/directory.md#troubleshooting) |
+      ## | `busy` | Logins arrive faster than the nodes can check them | [Capacity](../operating/capacity.md#cpus) |
       - alert: CastorSignInsFail
         expr: sum by (job, handler, outcome) (rate(castor_authn_attempts_total{outcome=~"busy|unavailable"}[5m])) > 0.05
         for: 2m
@@ -464,9 +626,13 @@ groups:
           severity: critical
         annotations:
           summary: Castor cannot check passwords.
-          description: "Sign-ins to {{ $labels.job }} with {{ $labels.handler }} end with: {{ $labels.outcome }}."
+          description: "Logins to {{ $labels.job }} with {{ $labels.handler }} end with: {{ $labels.outcome }}."
           runbook_url: docs/reference/alerts.md#castorsigninsfail
-      # Anybody can send a wrong answer, so these count only while nobody gets in.
+
+      ## Within ten minutes, at least five logins at an [external IdP](../operating/upstream.md) have failed, and none has succeeded. Common
+      ## causes are an expired client secret, an outage of the IdP, and a wrong clock there. `castor doctor` shows the last error, and
+      ## `castor accounts test --upstream NAME` tests the IdP. If most of your users log in there, raise the severity to `critical`.
+      # Anyone can send an invalid response, so this fires only while no login succeeds.
       - alert: CastorUpstreamSignInsFail
         expr: |
           sum by (job, provider) (increase(castor_upstream_sign_ins_total{outcome=~"silent|invalid|not_fresh|missing|not_now"}[10m])) >= 5
@@ -475,9 +641,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: People cannot sign in at another provider.
-          description: "Sign-ins to {{ $labels.job }} through {{ $labels.provider }} fail, and none has succeeded for 10 minutes."
+          summary: Users cannot log in at an external IdP.
+          description: "Logins to {{ $labels.job }} through {{ $labels.provider }} fail, and none has succeeded for 10 minutes."
           runbook_url: docs/reference/alerts.md#castorupstreamsigninsfail
+
+      ## Users who need MFA cannot log in, because too few of the nodes in `factors.voters` respond to form the
+      ## [MFA quorum](../operating/factors.md#the-mfa-quorum). Start the missing nodes, or repair the network
+      ## ([CastorPeerDead](#castorpeerdead)). A node votes about a minute after it starts. If the nodes are permanently lost,
+      ## [replace the list of voters](doctor.md#too-few-voters).
       - alert: CastorFactorsFail
         expr: sum by (job) (rate(castor_factors_checks_total{outcome="undecided"}[5m])) > 0.05
         for: 2m
@@ -485,8 +656,11 @@ groups:
           severity: critical
         annotations:
           summary: Castor cannot check second factors.
-          description: "People who need a second factor cannot sign in to {{ $labels.job }}."
+          description: "Users who need MFA cannot log in to {{ $labels.job }}."
           runbook_url: docs/reference/alerts.md#castorfactorsfail
+
+      ## Second factors cannot be added, removed or reset, for the same reason as in [CastorFactorsFail](#castorfactorsfail). Existing
+      ## factors work as long as the nodes can check codes. Repeat any refused reset later.
       # Nodes that have just started do not vote for a minute.
       - alert: CastorFactorChangesFail
         expr: sum by (job) (rate(castor_factors_changes_total{outcome="no_quorum"}[5m])) > 0
@@ -494,9 +668,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Changes of second factors do not reach most of the nodes that decide.
-          description: "In {{ $labels.job }}, people cannot change their second factors, and the help desk cannot reset them."
+          summary: Changes of second factors do not reach the MFA quorum.
+          description: "In {{ $labels.job }}, users cannot change their second factors, and the help desk cannot reset them."
           runbook_url: docs/reference/alerts.md#castorfactorchangesfail
+
+      ## In the last hour, the node has accepted a code or a passkey without the
+      ## [MFA quorum](../concepts/availability.md#the-mfa-quorum-is-lost), as allowed by `factors.accept_without_quorum` or
+      ## `castor factors without-quorum`. `castor_factor_without_quorum_allowed` is 1 while this is allowed. In a partition, a code may work
+      ## once on each side, and a recently removed factor may still work.
+      ##
+      ## Restore the quorum. The [audit log](audit.md) has an `MFA_WITHOUT_QUORUM` event for each of these logins.
       - alert: CastorFactorsWithoutQuorum
         expr: |
           (increase(castor_factor_without_quorum_total[1h]) > 0)
@@ -507,6 +688,9 @@ groups:
           summary: A Castor node has accepted second factors without the MFA quorum.
           description: "{{ or $labels.name $labels.instance }} has accepted codes or passkeys without the MFA quorum in the last hour."
           runbook_url: docs/reference/alerts.md#castorfactorswithoutquorum
+
+      ## The node is dropping log lines because its output is read too slowly. Requests never wait for the log. Check the reader, such as
+      ## journald or the container's log driver, and its disk.
       - alert: CastorLogLost
         expr: |
           (rate(castor_log_dropped_total[5m]) > 0)
@@ -517,6 +701,9 @@ groups:
           summary: A Castor node drops log lines.
           description: "{{ or $labels.name $labels.instance }} drops log lines, because its output is not read fast enough."
           runbook_url: docs/reference/alerts.md#castorloglost
+
+      ## The node cannot write the audit log, or not fast enough. Free some disk space, or check that
+      ## [the collector](audit.md#remote-syslog-and-siem) is reachable and keeps up.
       - alert: CastorAuditLost
         expr: |
           (rate(castor_audit_dropped_total[5m]) > 0)
@@ -527,11 +714,15 @@ groups:
           summary: A Castor node loses audit events.
           description: "{{ or $labels.name $labels.instance }} cannot write {{ $value }} events a second."
           runbook_url: docs/reference/alerts.md#castorauditlost
+
+      ## Castor cannot send [email notifications](../operating/factors.md#email-notifications) about second factors. Run `castor mail test`
+      ## on each node, and look up [the error](mfa.md#smtp-errors). `MFA_MAIL_FAILED` in the audit log names the users whom you need to
+      ## inform. A single mailbox that the server rejects does not raise this alert.
       - alert: CastorMailFails
         expr: sum by (job) (increase(castor_mail_notices_total{outcome=~"failed|dropped"}[1h])) > 0
         labels:
           severity: warning
         annotations:
-          summary: The mail server takes no mail of Castor.
-          description: "People of {{ $labels.job }} are not told what happens to their second factors."
+          summary: Castor cannot send email.
+          description: "Users of {{ $labels.job }} are not notified of changes to their second factors."
           runbook_url: docs/reference/alerts.md#castormailfails

@@ -231,11 +231,10 @@ pub fn sign_in(tally: &mut Tally, answer: SignIn) -> bool {
             tally.right();
             return true;
         }
-        SignIn::WrongPassword => (Mistake::PasswordRefused, "a sign-in was refused".to_owned()),
-        SignIn::Unavailable(status) => (
-            Mistake::Unavailable,
-            format!("status {status} to a sign-in"),
-        ),
+        SignIn::WrongPassword => (Mistake::PasswordRefused, "a login was refused".to_owned()),
+        SignIn::Unavailable(status) => {
+            (Mistake::Unavailable, format!("status {status} to a login"))
+        }
         SignIn::Throttled { .. } => (Mistake::Malformed, answer.advice()),
         SignIn::NoForm(what) | SignIn::Odd(what) => (Mistake::Malformed, what),
         SignIn::Failed(error) => (Mistake::Unanswered, error.to_string()),
@@ -252,7 +251,7 @@ pub fn refusal(tally: &mut Tally, answer: SignIn) -> bool {
             true
         }
         SignIn::Done => {
-            tally.mistake(Mistake::PasswordAccepted, || "a sign-in".into());
+            tally.mistake(Mistake::PasswordAccepted, || "a login".into());
             false
         }
         other => sign_in(tally, other),
@@ -266,10 +265,9 @@ pub fn sign_out(tally: &mut Tally, answer: SignOut) -> bool {
             tally.right();
             return true;
         }
-        SignOut::Unavailable(status) => (
-            Mistake::Unavailable,
-            format!("status {status} to a sign-out"),
-        ),
+        SignOut::Unavailable(status) => {
+            (Mistake::Unavailable, format!("status {status} to a logout"))
+        }
         SignOut::Odd(what) => (Mistake::Malformed, what),
         SignOut::Failed(error) => (Mistake::Unanswered, error.to_string()),
     };

@@ -150,8 +150,8 @@ impl Lab {
                     "the server accepted a ticket that it never issued".to_owned()
                 }
                 TicketAnswer::Odd(what) => format!(
-                    "no login form for this application ({what}): register it at the server, or name a registered \
-                     one with --service"
+                    "no login form for this service ({what}): register it at the server, or name \
+                     a registered one with --service"
                 ),
             };
             bail!(Unhealthy(format!("{front}: {service}: {what}")));
@@ -164,7 +164,7 @@ impl Lab {
     /// # Errors
     /// When a sign-in is not acknowledged: the run would then measure nothing.
     pub async fn sign_in_many(&self, count: usize) -> anyhow::Result<Vec<Person>> {
-        let progress = Arc::new(Progress::new("signing in", count as u64));
+        let progress = Arc::new(Progress::new("logging in", count as u64));
         let people = crowd::each(SIGN_INS_AT_ONCE, 0..count, |_| {
             let (lab, progress) = (self.clone(), Arc::clone(&progress));
             async move {
@@ -186,7 +186,7 @@ impl Lab {
         match self.try_sign_in(&mut person).await {
             SignIn::Done => Ok(person),
             other => bail!(Unhealthy(format!(
-                "{} cannot sign in at {}: {}",
+                "{} cannot log in at {}: {}",
                 self.cluster.username,
                 self.cluster.front,
                 other.advice()

@@ -55,8 +55,9 @@ impl SignIn {
                  --accounts or in the cluster's file"
             }
             Self::Throttled { .. } => {
-                "The server throttles sign-ins after wrong passwords: switch that off for a load test, in Castor \
-                 with authn.throttle.enabled = false, and check whether a proxy limits them, too"
+                "The server throttles logins after wrong passwords: disable that for a load test, \
+                 in Castor with authn.throttle.enabled = false, and check whether a proxy has a \
+                 rate limit, too"
             }
             Self::NoForm(_) => {
                 "Check that this is the URL of a CAS server. It ends with the context path, often /cas"
@@ -65,11 +66,11 @@ impl SignIn {
                 "The server's log says why. A server that is starting or stopping answers like this for a while"
             }
             Self::Odd(_) => {
-                "Sign in with a browser: the server may ask for more than a password, such as a second factor"
+                "Log in with a browser: the server may ask for more than a password, such as a second factor"
             }
             Self::Failed(CallError::Connect(what)) if what.starts_with("TLS") => {
-                "The certificate is not trusted or is for another name: name its authority with --ca FILE, or as \
-                 ca_file of the cluster"
+                "The certificate is not trusted or is for another name: give its CA with --ca \
+                 FILE, or as ca_file in the cluster file"
             }
             Self::Failed(_) => {
                 "Check that the server is running and can be reached from here. A slow server needs a longer --timeout"
@@ -86,7 +87,7 @@ impl fmt::Display for SignIn {
                 f.write_str("the server says that the user name or the password is wrong")
             }
             Self::Throttled { status, seconds } => {
-                write!(f, "the server says {status}: no sign-ins for now")?;
+                write!(f, "the server says {status}: no logins for now")?;
                 match seconds {
                     Some(seconds) => write!(f, ", again in {seconds} s"),
                     None => Ok(()),

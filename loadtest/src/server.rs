@@ -26,10 +26,10 @@ pub struct Named {
     /// The server, with its context path, such as `https://sso.example.org/cas`
     #[arg(long, value_name = "URL")]
     pub url: Option<String>,
-    /// PEM file with the authorities to trust. Without it, those of the cluster or of the system
+    /// PEM file with the CAs to trust. Defaults to the cluster's or the system's
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// TOML file with the accounts that sign in. Without it, the account of the cluster
+    /// TOML file with the accounts that log in. Defaults to the cluster's account
     #[arg(long, value_name = "FILE")]
     pub accounts: Option<PathBuf>,
 }
@@ -55,7 +55,7 @@ impl Whom {
         let mut cluster = match (&self.cluster, &self.named.url) {
             (Some(file), _) => Cluster::read(file)?,
             (None, Some(url)) => Cluster::at(url)?,
-            (None, None) => bail!("say where the server is: --url URL or --cluster FILE"),
+            (None, None) => bail!("no server is given: use --url URL or --cluster FILE"),
         };
         if let (Some(url), Some(_)) = (&self.named.url, &self.cluster) {
             cluster.front = Cluster::at(url)?.front;
@@ -70,7 +70,9 @@ impl Whom {
         let accounts = match &self.named.accounts {
             Some(file) => accounts::read(file).context("--accounts")?,
             None if cluster.username.is_empty() => {
-                bail!("say who signs in: --accounts FILE, see loadtest/scenarios/accounts.toml")
+                bail!(
+                    "no accounts are given: use --accounts FILE, see loadtest/scenarios/accounts.toml"
+                )
             }
             None => vec![Account::new(&cluster.username, &cluster.password)],
         };

@@ -37,14 +37,14 @@ const SHARE_DIRECT: f64 = 0.7;
 /// What to do.
 #[derive(Debug, Args)]
 pub struct Settings {
-    /// Configuration of the nginx in front of the cluster. Without it, the load goes directly to
-    /// the first node
+    /// The cluster's nginx configuration, also used in front of an equal number of bare servers.
+    /// Without it, the load goes directly to the first node
     #[arg(long, value_name = "FILE")]
     pub nginx: Option<PathBuf>,
-    /// Rounds for the cluster and for the bare servers, in turn
-    #[arg(long, default_value_t = 4, value_parser = value_parser!(u32).range(1..=100))]
+    /// Alternating rounds of --time seconds per side
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = value_parser!(u32).range(1..=100))]
     pub rounds: u32,
-    /// Folder in which the bare servers get a temporary folder of their own
+    /// Parent of the temporary directory
     #[arg(long, value_name = "DIR", default_value = "castor-ceiling")]
     pub folder: PathBuf,
 }

@@ -60,7 +60,7 @@ impl Answers {
         let path = path_of(base).to_owned();
         let host = lean.authority();
         let encoded = encode(service);
-        let cookie = target.cookies.first().context("nobody is signed in")?;
+        let cookie = target.cookies.first().context("no user is logged in")?;
         let mut validated = None;
         // Only the first validation of a session says that it is new.
         for _ in 0..2 {
@@ -71,7 +71,7 @@ impl Answers {
             let ticket = issue
                 .header("location")
                 .and_then(|location| cas::ticket_in(location, service))
-                .context("no ticket to take as an example")?;
+                .context("no ticket to use as a sample")?;
             let request = format!(
                 "GET {path}/serviceValidate?service={encoded}&ticket={ticket} HTTP/1.1\r\nHost: {host}\r\n\r\n"
             );

@@ -70,7 +70,7 @@ impl Demo {
                 let said = std::fs::read_to_string(&log).unwrap_or_default();
                 let tail: Vec<char> = said.chars().rev().take(SHOWN).collect();
                 let tail: String = tail.into_iter().rev().collect();
-                bail!("{nodes} nodes did not come up; last said:\n{tail}");
+                bail!("{nodes} nodes did not start; last output:\n{tail}");
             }
             clock::pause(Duration::from_millis(50)).await;
         }

@@ -34,13 +34,13 @@ const LONGER: f64 = 1.667;
 /// What to do.
 #[derive(Debug, Args)]
 pub struct Settings {
-    /// The castor program, which starts the cluster
+    /// Binary for castor demo
     #[arg(long, value_name = "FILE", default_value = "target/release/castor")]
     pub castor: PathBuf,
-    /// Sign-ins of each kind
-    #[arg(long, default_value_t = 400, value_parser = value_parser!(u64).range(2..=10_000))]
+    /// Logins of each kind
+    #[arg(long, value_name = "N", default_value_t = 400, value_parser = value_parser!(u64).range(2..=10_000))]
     pub count: u64,
-    /// Folder in which the cluster gets a temporary folder of its own
+    /// Parent of the temporary directory
     #[arg(long, value_name = "DIR", default_value = "castor-factors")]
     pub folder: PathBuf,
 }
@@ -86,7 +86,7 @@ pub async fn run(
         anyhow::Ok(measure(&lab, settings.count).await)
     };
     let measured = measured.await;
-    let mut run = Run::new(Kind::Bench, "Sign-ins with a second factor", environment);
+    let mut run = Run::new(Kind::Bench, "Logins with a second factor", environment);
     ended(&mut run, began, stop);
     demo.stop().await;
     describe(&mut run, &measured?);
@@ -109,7 +109,7 @@ async fn import(castor: &Path, apps: &Path, lab: &Lab) -> anyhow::Result<()> {
 
 async fn measure(lab: &Lab, count: u64) -> Kinds {
     let mut kinds = Kinds::default();
-    let progress = Progress::new("signing in", count);
+    let progress = Progress::new("logging in", count);
     for number in 0..count {
         if lab.stop.is_set() {
             break;
@@ -141,6 +141,6 @@ fn describe(run: &mut Run, kinds: &Kinds) {
     let name = "sign_in_with_code";
     compare(run, (name, "ms"), code, code / password);
     want(run, name, code / password, Goal::AtMost(LONGER));
-    run.latency("sign-in, password alone", &kinds.password.sign_in);
-    run.latency("sign-in, password and code", &kinds.code.sign_in);
+    run.latency("login, password alone", &kinds.password.sign_in);
+    run.latency("login, password and code", &kinds.code.sign_in);
 }

@@ -39,11 +39,11 @@ pub struct Settings {
     /// Cost of the user's Argon2id hash: KiB of memory, passes, lanes
     #[arg(long, value_name = "M,T,P", default_value = "19456,2,1", value_parser = cost)]
     pub cost: (u32, u32, u32),
-    /// Pairs of a ticket and its validation per second, beside the sign-ins
-    #[arg(long, default_value_t = 500.0)]
+    /// Pairs (ticket issue and validation) per second, alongside the logins
+    #[arg(long, value_name = "N", default_value_t = 500.0)]
     pub validations: f64,
-    /// Sign-ins at the same time
-    #[arg(long, default_value = "8", value_parser = value_parser!(u16).range(1..=256).map(usize::from))]
+    /// Concurrent logins
+    #[arg(long, value_name = "N", default_value = "8", value_parser = value_parser!(u16).range(1..=256).map(usize::from))]
     pub logins: usize,
 }
 

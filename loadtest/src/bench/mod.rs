@@ -158,7 +158,7 @@ pub(crate) fn want(run: &mut Run, name: &str, value: f64, wanted: Goal) {
             return;
         }
     };
-    run.short(format!("{name} is {value:.3}, wanted is {short}"));
+    run.short(format!("{name} is {value:.3}, the target is {short}"));
 }
 
 #[cfg(test)]

@@ -40,22 +40,22 @@ const PATIENCE_S: f64 = 0.25;
 #[derive(Debug, Clone, Args)]
 pub struct Plan {
     /// Number of pairs of a ticket and its validation
-    #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = value_parser!(u64).range(1..))]
     pub count: u64,
-    /// Workers, each with a signed-in person
-    #[arg(long, default_value = "16", value_parser = value_parser!(u16).range(1..=4096).map(usize::from))]
+    /// Workers, each with a session
+    #[arg(long, value_name = "N", default_value = "16", value_parser = value_parser!(u16).range(1..=4096).map(usize::from))]
     pub concurrency: usize,
-    /// Through the front door (the default)
+    /// Send requests through the reverse proxy (the default)
     #[arg(long, conflicts_with = "nodes")]
     pub front: bool,
-    /// Directly to the nodes, with every pair of nodes in turn
+    /// Send requests directly, cycling through every combination of two nodes
     #[arg(long)]
     pub nodes: bool,
     /// Pairs per second (open loop). Without it, as fast as possible
-    #[arg(long)]
+    #[arg(long, value_name = "N")]
     pub rate: Option<f64>,
-    /// Try the used ticket of every Nth pair again, which must fail; 0 for none
-    #[arg(long, default_value_t = 10)]
+    /// Replay every Nth ticket, which must fail; 0 disables
+    #[arg(long, value_name = "N", default_value_t = 10)]
     pub replay_every: u64,
 }
 
@@ -273,7 +273,7 @@ impl super::Details for Details {
             && self.seconds > as_f64(self.issue.count()) / (KEPT * rate) + PATIENCE_S
         {
             run.short(format!(
-                "{}/s of {rate}/s that were due were done: answers or this machine are too slow for {} workers",
+                "completed {}/s of the scheduled {rate}/s: the server or this machine is too slow for {} workers",
                 self.pairs_per_second, self.concurrency
             ));
         }

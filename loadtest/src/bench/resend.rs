@@ -144,7 +144,7 @@ impl Pair<'_> {
 
 impl super::Details for Details {
     fn title(&self) -> String {
-        format!("One forged {} twice through the front", self.header)
+        format!("One forged {} twice through the reverse proxy", self.header)
     }
 
     fn fill(&self, run: &mut Run) {
@@ -159,7 +159,7 @@ impl fmt::Display for Details {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} tickets, each validated twice through the front under one forged {}: \
+            "{} tickets, each validated twice through the reverse proxy under one forged {}: \
              exactly one success for {}",
             self.tickets, self.header, self.one_success
         )?;

@@ -42,13 +42,13 @@ const SHARES: [f64; 10] = [0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8, 0.9, 1.0];
 #[derive(Debug, Args)]
 pub struct Settings {
     /// What to measure
-    #[arg(long, value_enum, default_value_t = Operation::Pair)]
+    #[arg(long, value_name = "NAME", value_enum, default_value_t = Operation::Pair)]
     pub operation: Operation,
-    /// Directly to the nodes: a ticket at one, its validation at the next
+    /// Issue at one node and validate at the next. Needs --cluster; --url is then the reverse proxy
     #[arg(long)]
     pub nodes: bool,
     /// Measure only at this many operations per second
-    #[arg(long)]
+    #[arg(long, value_name = "N")]
     pub rate: Option<f64>,
     /// Measure only the highest rate, without the steps at rising rates
     #[arg(long, conflicts_with = "rate")]
@@ -179,14 +179,14 @@ fn cause(step: &Step) -> String {
     let mut used = step.processors.iter();
     let used = used.find_map(|(name, used)| (name == usage::OWN).then_some(*used));
     match used {
-        Some(used) if used >= BUSY => format!(
-            "The generator is overloaded: it used {used:.2} of the one processor it can use"
-        ),
+        Some(used) if used >= BUSY => {
+            format!("The generator is overloaded: it used {used:.2} of the one CPU it can use")
+        }
         Some(used) => format!(
-            "The generator used {used:.2} of the one processor it can use: answers, or too few --connections, were \
-             the limit"
+            "The generator used {used:.2} of the one CPU it can use: the server, or too few \
+             --connections, was the limit"
         ),
-        None => "What the generator used is not known".to_owned(),
+        None => "The generator's CPU use is unknown".to_owned(),
     }
 }
 
@@ -290,10 +290,10 @@ pub(super) fn table(title: &str, steps: &[Step], operation: Operation) -> Table 
         .map(|step| step.processors.iter().map(|(name, _)| name.clone()))
         .into_iter()
         .flatten()
-        .map(|name| format!("{name}, processors"))
+        .map(|name| format!("{name}, CPUs"))
         .collect();
     columns.extend(groups.iter().map(String::as_str));
-    columns.push("processor µs per request");
+    columns.push("CPU µs per request");
     let mut table = Table::new(title, &columns);
     for step in steps {
         let at = |percentile| round(step.measured.whole.percentile_ms(percentile), 3);

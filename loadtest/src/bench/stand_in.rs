@@ -57,7 +57,7 @@ impl StandIns {
             folder,
         };
         let mut ports = Vec::new();
-        let program = std::env::current_exe().context("this program's own file")?;
+        let program = std::env::current_exe().context("the path of this executable")?;
         let count = if nginx.is_some() {
             cluster.nodes.len()
         } else {

@@ -133,7 +133,7 @@ fn differences(old: &TimedVisit, new: &TimedVisit) -> Vec<Difference> {
         }
         .to_owned()
     };
-    note("password, signed in already", asked(old), asked(new));
+    note("password, logged in already", asked(old), asked(new));
     found
 }
 
@@ -204,6 +204,6 @@ mod tests {
             asked: true,
             ..old.clone()
         };
-        assert_eq!(about(&old, &asked), ["password, signed in already"]);
+        assert_eq!(about(&old, &asked), ["password, logged in already"]);
     }
 }

@@ -53,7 +53,7 @@ impl fmt::Display for End {
             Self::Known { user, .. } => write!(f, "let in as {user}"),
             Self::Refused { why } => write!(f, "refused ({why})"),
             Self::Elsewhere { host } => write!(f, "sent to {host}"),
-            Self::Page => f.write_str("a page that asks the person for something"),
+            Self::Page => f.write_str("a page that prompts the user"),
             Self::Failed { why } => write!(f, "no usable answer: {why}"),
         }
     }
@@ -109,13 +109,11 @@ pub(super) async fn sign_in<'a>(
                 end => end.to_string(),
             };
             Err(Unhealthy(format!(
-                "{} cannot sign in at {front}: {says}",
+                "{} cannot log in at {front}: {says}",
                 account.user
             )))
         }
-        Landing::Ticket(_) => Err(Unhealthy(format!(
-            "{front} gives no ticket to an application"
-        ))),
+        Landing::Ticket(_) => Err(Unhealthy(format!("{front} issues no ticket for a service"))),
     }
 }
 
@@ -150,7 +148,7 @@ impl SignedInPerson<'_> {
             asked |= !call.body.is_empty();
             url.clone_from(&call.url);
         }
-        let why = "the server redirects in a circle".to_owned();
+        let why = "the server redirects in a loop".to_owned();
         (asked, Landing::Other(End::Failed { why }))
     }
 

@@ -103,7 +103,7 @@ impl Facts {
         facts.windows.close();
         for session in &facts.sessions {
             if session.user.is_none() {
-                let what = "this session's sign-in is not in the history";
+                let what = "this session's login is not in the history";
                 return Err(BadHistory::at(file, session.line, what));
             }
         }
@@ -141,7 +141,7 @@ impl Facts {
                 let user = self.texts.put(user).0;
                 let session = self.session(name, number);
                 if session.user.replace(user).is_some() {
-                    return Err(format!("session {name:?} was signed in before"));
+                    return Err(format!("session {name:?} was logged in before"));
                 }
                 session.acknowledged = ended;
             }

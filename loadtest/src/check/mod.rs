@@ -27,31 +27,31 @@ use crate::cli::time;
 /// What is promised, and what is forgiven.
 #[derive(Debug, Clone, Args)]
 pub struct Limits {
-    /// Life of a service ticket. Without it, the one in the history, or else 10s
+    /// Service ticket lifetime. Defaults to the history's, or 10s
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     pub ticket_life: Option<Duration>,
-    /// Longest life of a session. Without it, the one in the history, or else 8h
+    /// Maximum session lifetime. Defaults to the history's, or 8h
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     pub session_life: Option<Duration>,
-    /// Largest difference between clocks
+    /// Maximum clock skew
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = time::parse)]
     pub clock_tolerance: Duration,
-    /// B1: time after which every node must know a new session
+    /// Bound of B1: time until every node must have a new session
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = time::parse)]
     pub visible_within: Duration,
-    /// B2: time after which every node must know a sign-out
+    /// Bound of B2: time until a logout must take effect on every node
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = time::parse)]
     pub logout_within: Duration,
-    /// The same two times after the end of a fault
+    /// Bound of B1 and B2 after a fault
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = time::parse)]
     pub healed_within: Duration,
-    /// B3: number of sessions that may be lost
+    /// Bound of B3: sessions that may be lost
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub lost_max: u64,
-    /// B4: number of live tickets that may be refused during faults
+    /// Bound of B4: live tickets that may be rejected during faults
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub refused_max: u64,
-    /// Largest number of tickets and sessions in memory, at about 250 bytes each
+    /// Maximum tickets and sessions in memory, about 250 bytes each
     #[arg(long, value_name = "N", default_value_t = 10_000_000)]
     pub entries_max: usize,
 }

@@ -145,7 +145,7 @@ impl Rules {
                     .saturating_add(self.facts.session_life)
                     .saturating_add(self.bounds.tolerance);
                 if call.began > end {
-                    let says = || format!("line {number}: a ticket of a session past its life");
+                    let says = || format!("line {number}: a ticket of an expired session");
                     self.verdict.broken(Rule::S3, says);
                 }
                 let (out, bounds) = (session.out_acknowledged, &self.bounds);
@@ -199,7 +199,7 @@ impl Rules {
         let label = label.unwrap_or(CALM).to_owned();
         let Some(id) = self.facts.ticket_ids.get(name) else {
             if let Out::Ok(_) = call.out {
-                let says = || format!("line {number}: ticket {name} was never given out");
+                let says = || format!("line {number}: ticket {name} was never issued");
                 self.verdict.broken(Rule::S2, says);
             }
             return;
@@ -248,7 +248,7 @@ impl Rules {
     fn success(&mut self, number: u64, call: &RecordedCall, id: Id, user: &str, ended: u64) {
         let ticket = &self.facts.tickets[id as usize];
         if ticket.began > ended {
-            let says = || format!("line {number}: validated before it was given out");
+            let says = || format!("line {number}: validated before it was issued");
             self.verdict.broken(Rule::S2, says);
         }
         let end = ticket
@@ -290,7 +290,7 @@ impl Rules {
     pub(super) fn finish(mut self, file: &Path) -> Verdict {
         for (number, id) in std::mem::take(&mut self.facts.issued_twice) {
             let line = self.facts.tickets[id as usize].line;
-            let says = || format!("lines {line} and {number}: the same ticket was given out twice");
+            let says = || format!("lines {line} and {number}: the same ticket was issued twice");
             self.verdict.broken(Rule::S2, says);
         }
         self.signed_out();
@@ -304,7 +304,7 @@ impl Rules {
         for (id, (_, number)) in invisible {
             let says = || {
                 let name = self.facts.session_name(id);
-                format!("line {number}: session {name} is lost, nobody signed it out")
+                format!("line {number}: session {name} was lost without a logout")
             };
             self.verdict.b3.broken(says);
         }
@@ -329,7 +329,7 @@ impl Rules {
                 && began > said.refused.0
             {
                 let first = said.refused.1;
-                let says = || format!("lines {first} and {line}: {door} took a sign-out back");
+                let says = || format!("lines {first} and {line}: {door} undid a logout");
                 self.verdict.broken(Rule::S4, says);
             }
         }
@@ -344,8 +344,7 @@ impl Rules {
             if let Some((began, line)) = late {
                 let ms = (began - since) / 1000;
                 let name = self.facts.session_name(id);
-                let says =
-                    || format!("line {line}: session {name} works {ms} ms after its sign-out");
+                let says = || format!("line {line}: session {name} works {ms} ms after its logout");
                 self.verdict.b2.beyond += 1;
                 self.verdict.broken(Rule::S4, says);
             }

@@ -33,10 +33,10 @@ impl Rule {
     fn says(self) -> &'static str {
         match self {
             Self::S1 => "a ticket is validated at most once",
-            Self::S2 => "what is validated was given out, for this service",
-            Self::S3 => "nothing works past its life",
-            Self::S4 => "a signed-out session stays signed out",
-            Self::S5 => "user and attributes are those of the sign-in",
+            Self::S2 => "a validated ticket was issued, for this service",
+            Self::S3 => "nothing works after it has expired",
+            Self::S4 => "a logged-out session stays logged out",
+            Self::S5 => "user and attributes are those of the login",
         }
     }
 }
@@ -188,7 +188,7 @@ impl Verdict {
             self.failures.push(says);
         }
         if self.operations() == 0 {
-            self.failures.push("no call was written down".to_owned());
+            self.failures.push("no call was recorded".to_owned());
         }
         self.passed = self.failures.is_empty();
     }
@@ -225,7 +225,7 @@ impl Verdict {
             (
                 "B2",
                 &self.b2,
-                "(counted as S4) sign-outs not in force in time",
+                "(counted as S4) logouts that took effect too late",
             ),
             ("B3", &self.b3, "sessions lost"),
         ];

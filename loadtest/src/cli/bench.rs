@@ -28,12 +28,12 @@ pub(super) enum Bench {
         #[arg(long, value_name = "FILE")]
         history: Option<PathBuf>,
     },
-    /// Find the highest rate of a cluster, and the rate at which its latency starts to rise
+    /// Find the maximum throughput of a cluster, and the rate above which latency rises
     #[command(
         after_help = "Examples:\n  castor-loadtest bench saturate --cluster castor-demo/cluster.json\n  castor-loadtest bench saturate --operation issue --nodes --connections 32 --json issue.json\n  castor-loadtest bench saturate --rate 500 --time 30 --history saturate.jsonl\n  castor-loadtest bench saturate --url https://sso.example.org/cas \\\n      --ca ca.pem --accounts accounts.toml \\\n      --service https://app.example.org/load --i-own-this-target"
     )]
     Saturate(SaturateArgs),
-    /// Compare a cluster with bare servers that return the same answers without doing the work
+    /// Compare a cluster with bare servers that return the same responses
     #[command(
         after_help = "Examples:\n  castor-loadtest bench ceiling --nginx castor-demo/nginx/nginx.conf\n  castor-loadtest bench ceiling --cluster one-node/cluster.json"
     )]
@@ -43,12 +43,12 @@ pub(super) enum Bench {
         after_help = "Example:\n  castor-loadtest bench logins --cluster castor-demo/cluster.json --validations 500"
     )]
     Logins(LoginsArgs),
-    /// Start a cluster and compare sign-ins with a one-time code with those by password alone
+    /// Start a cluster and compare logins with and without a TOTP code
     #[command(
         after_help = "Example:\n  castor-loadtest bench factors --castor target/release/castor"
     )]
     Factors(FactorsArgs),
-    /// Start a cluster and compare what applications with OpenID Connect cost with one that uses CAS
+    /// Start a cluster and compare the cost of OIDC with CAS
     #[command(
         after_help = "Example:\n  castor-loadtest bench tokens --castor target/release/castor"
     )]
@@ -69,16 +69,16 @@ pub(super) enum Bench {
         #[command(flatten)]
         common: Common,
         /// Tickets to race
-        #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
+        #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
         count: u64,
-        /// Races at the same time
-        #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
+        /// Concurrent races
+        #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
         concurrency: u16,
         /// Record every call in FILE, for castor-loadtest check
         #[arg(long, value_name = "FILE")]
         history: Option<PathBuf>,
     },
-    /// Send a forged request id twice through the front with one ticket
+    /// Validate a ticket twice through the reverse proxy with a forged request id
     #[command(
         after_help = "Example:\n  castor-loadtest bench resend --cluster castor-demo/cluster.json --control 100"
     )]
@@ -86,13 +86,13 @@ pub(super) enum Bench {
         #[command(flatten)]
         common: Common,
         /// Tickets to try
-        #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..))]
+        #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..))]
         count: u64,
         /// Tickets to try directly at the nodes, which trust the header
-        #[arg(long, default_value_t = 0)]
+        #[arg(long, value_name = "N", default_value_t = 0)]
         control: u64,
         /// The header that the proxy overwrites
-        #[arg(long, default_value = "Castor-Request-Id")]
+        #[arg(long, value_name = "NAME", default_value = "Castor-Request-Id")]
         header: String,
     },
 }

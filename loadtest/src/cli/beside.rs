@@ -26,33 +26,33 @@ const SERVICES_MAX: usize = 10_000;
   castor-loadtest side-by-side --old https://sso.example.org/cas \\
       --new https://new.example.org/cas --accounts accounts.toml --services applications.txt --json
 
-Signs each account in at both servers, gets a ticket for every application from both, and validates
-it. It does not call the applications. Give URLs of applications, not the patterns of definitions.
+Logs each account in at both servers, gets a ticket for every service from both, and validates
+it. It does not call the services. Give URLs of services, not the patterns of definitions.
 The accounts file has a table [[account]] with user and password for each account.
-Exits with 1 if something differs and with 3 if an account cannot sign in.")]
+Exits with 1 if something differs and with 3 if an account cannot log in.")]
 pub(super) struct BesideArgs {
-    /// URL of the present server, with its context path
+    /// URL of the current server, with its context path
     #[arg(long, value_name = "URL")]
     old: String,
     /// URL of the server that will replace it
     #[arg(long, value_name = "URL")]
     new: String,
-    /// TOML file with the accounts to sign in with, at both servers
+    /// TOML file with the accounts for both servers
     #[arg(long, value_name = "FILE")]
     accounts: PathBuf,
-    /// URL of an application. Can be repeated
+    /// URL of a service. Can be repeated
     #[arg(long, value_name = "URL")]
     service: Vec<String>,
-    /// File with URLs of applications, one on each line
+    /// File with service URLs, one per line
     #[arg(long, value_name = "FILE")]
     services: Option<PathBuf>,
-    /// PEM file with the authorities to trust for the old server. Without it, those of the system
+    /// PEM file with the CAs to trust for the old server. Defaults to the system's
     #[arg(long, value_name = "FILE")]
     old_ca: Option<PathBuf>,
     /// The same for the new server
     #[arg(long, value_name = "FILE")]
     new_ca: Option<PathBuf>,
-    /// Longest time of a request, in seconds
+    /// Request timeout
     #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=600))]
     timeout: u64,
     /// Print everything as JSON
@@ -103,15 +103,15 @@ impl BesideArgs {
             services.extend(listed(file)?);
         }
         if services.is_empty() || services.len() > SERVICES_MAX {
-            bail!("name 1 to {SERVICES_MAX} applications, with --service URL or --services FILE");
+            bail!("name 1 to {SERVICES_MAX} services, with --service URL or --services FILE");
         }
         for service in &services {
             let pattern =
                 service.starts_with('^') || service.contains(".*") || service.contains('\\');
             if pattern || !service.contains(':') {
                 bail!(
-                    "{service:?} is not the URL of an application: definitions are patterns, name a URL that they \
-                     cover"
+                    "{service:?} is not a service URL: give a URL that the definition matches, \
+                     not its pattern"
                 );
             }
         }

@@ -23,7 +23,7 @@ pub(super) struct FaultArgs {
     /// Write PREFIX.json (the record of the run), PREFIX.md and PREFIX.html
     #[arg(long, value_name = "PREFIX")]
     report: Option<PathBuf>,
-    /// Record every call in FILE, for castor-loadtest check, and also try what must not work
+    /// Record every call in FILE, for castor-loadtest check, and also send requests that must fail
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
 }
@@ -76,22 +76,22 @@ pub(super) enum Faults {
         #[command(flatten)]
         faults: FaultArgs,
         /// Seconds for which each node is stopped
-        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=600))]
+        #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=600))]
         seconds: u64,
     },
-    /// kill -9 nodes and start them again: each must soon have every session, copied from all other
-    /// nodes, from a single one, and while one of its sources dies
+    /// Kill and restart nodes, and time the initial sync: from all other nodes, from a single one,
+    /// and while a source dies
     #[command(
         after_help = "Example:\n  castor demo --fill 1000000 --set authn.throttle.enabled=false\n  castor-loadtest faults refill --castor target/release/castor \\\n      --history refill.jsonl --report refill"
     )]
     Refill {
         #[command(flatten)]
         faults: FaultArgs,
-        /// Seconds until a started node must have every session and be ready
+        /// Deadline for a restarted node to have all sessions and be ready
         #[arg(long, value_name = "SECONDS", default_value_t = 5.0)]
         within: f64,
-        /// How often the last node is killed and filled from all others
-        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
+        /// How often the last node is killed and syncs from all others
+        #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
         times: u32,
     },
 }

@@ -41,7 +41,7 @@ use output::Output;
 /// Where castor demo puts the description of its cluster.
 const CLUSTER: &str = "castor-demo/cluster.json";
 
-/// Puts load on a CAS cluster, breaks it if you ask for that, and judges every answer.
+/// Generates load on a CAS cluster, optionally injects faults, and verifies every response.
 #[derive(Debug, Parser)]
 #[command(name = "castor-loadtest", version)]
 struct Cli {
@@ -51,19 +51,18 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Measure a healthy cluster
+    /// Benchmark a healthy cluster
     #[command(subcommand)]
     Bench(bench::Bench),
-    /// Break a cluster under load: a cluster of its own, or nodes of a running one
+    /// Inject faults under load, into a new cluster or a running one
     Faults(Box<faults::FaultsArgs>),
-    /// Check the history of a run: did the server keep every promise?
+    /// Verify the history of a run
     Check(check::CheckArgs),
-    /// Simulate a population of users at a CAS server: they sign in, visit applications, leave, and
-    /// new ones come
+    /// Simulate users of a CAS server, who log in, visit services and leave
     Swarm(Box<swarm::SwarmArgs>),
-    /// Compare the events of a population with the audit record of the server
+    /// Compare the event counts of a simulation with the server's audit log
     Compare(compare::CompareArgs),
-    /// Compare two servers before a migration: does every application get the same user name and
+    /// Compare two servers before a migration: does every service get the same user name and
     /// attributes?
     SideBySide(beside::BesideArgs),
     /// Repeat the six trials of Lafayette College and print their tables beside the measured ones
@@ -74,22 +73,26 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Common {
-    /// Description of the running cluster, from castor demo
+    /// Cluster file, as written by castor demo
     #[arg(long, value_name = "FILE", default_value = CLUSTER)]
     cluster: PathBuf,
     /// Service URLs to get tickets for; the n in braces becomes a number
-    #[arg(long, default_value = "http://127.0.0.1/castor-loadtest/app{n}")]
+    #[arg(
+        long,
+        value_name = "URL",
+        default_value = "http://127.0.0.1/castor-loadtest/app{n}"
+    )]
     service: String,
     /// Number of different service URLs
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     services: u16,
-    /// Longest time of a request, in seconds
+    /// Request timeout
     #[arg(long, value_name = "SECONDS", default_value_t = 15)]
     timeout: u64,
-    /// Seed of all random choices. Without it, a new one
-    #[arg(long)]
+    /// Seed for all random choices. Random by default
+    #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Confirm that you may put load on a cluster that is not on this machine
+    /// Confirm that you may load or break a remote cluster
     #[arg(long)]
     i_own_this_target: bool,
     #[command(flatten)]
@@ -221,3 +224,6 @@ fn close(recorder: Option<Recorder>, file: Option<&Path>) -> anyhow::Result<()> 
     ));
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

@@ -27,32 +27,32 @@ use crate::swarm::target::{Options, Target};
   castor-loadtest swarm --scenario new_school --time-scale 288 \\
       --cluster castor-demo/cluster.json --json day.json
 
-Switch off the server's throttling of failed sign-ins, in Castor with
+Switch off the server's throttling of failed logins, in Castor with
 authn.throttle.enabled = false.
 Ctrl-C ends the run and writes the record; a second Ctrl-C stops at once.
-Exits with 1 if an answer was wrong or a file could not be written, with 2 for wrong usage or files,
+Exits with 1 if a response was wrong or a file could not be written, with 2 for wrong usage or files,
 with 3 if the server shows no login form, accepts a forged ticket, refuses an account or lacks
 something that the scenario needs.")]
 pub(super) struct SwarmArgs {
     /// lafayette, ha_guide or new_school, or a file like those in loadtest/scenarios
-    #[arg(long, default_value = "lafayette")]
+    #[arg(long, value_name = "NAME", default_value = "lafayette")]
     scenario: String,
-    /// Number of users at the same time, instead of the scenario's
-    #[arg(long)]
+    /// Concurrent users. Defaults to the scenario's
+    #[arg(long, value_name = "N")]
     users: Option<u32>,
-    /// Users who start in each second
-    #[arg(long, value_name = "RATE")]
+    /// Users started per second. Defaults to the scenario's
+    #[arg(long, value_name = "N")]
     hatch_rate: Option<f64>,
-    /// Length of the run, in minutes of the population's time
-    #[arg(long, alias = "duration")]
+    /// Duration in simulated minutes. Defaults to the scenario's
+    #[arg(long, value_name = "N", alias = "duration")]
     minutes: Option<f64>,
-    /// How many times faster than the clock the population's time runs
+    /// Speed of simulated time
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0)]
     time_scale: f64,
-    /// Seed of all random choices. Without it, a new one
-    #[arg(long)]
+    /// Seed for all random choices. Random by default
+    #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Print what the model of the population predicts, without a server
+    /// Print the model's prediction, without a server
     #[arg(long)]
     model: bool,
     #[command(flatten)]
@@ -70,7 +70,7 @@ impl SwarmArgs {
             }
             Scenario::Day(_) => {
                 bail!(
-                    "{} is a scenario of a day, which does not take --users, --minutes or --model",
+                    "{} simulates a whole day, and does not support --users, --minutes or --model",
                     self.scenario
                 )
             }

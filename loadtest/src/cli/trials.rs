@@ -24,23 +24,23 @@ use crate::trials::{self, Trials, tables};
 
 In real time the six trials take 17.25 hours, at time scale 60 they take 17.25 minutes. Compressed
 time needs accounts with cheap password hashes and a server without throttling: see
-docs/reference/loadtest.md. Exits with 1 if an answer was wrong, if the events per minute deviate
+docs/reference/loadtest.md. Exits with 1 if a response was wrong, if the events per minute deviate
 too much, or if a file could not be written.")]
 pub(super) struct TrialsArgs {
     /// Run only these of the trials 01,02,03,04,05,06
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     only: Vec<String>,
-    /// Longest time of a trial, in minutes of the population's time
+    /// Limit per trial, in simulated minutes
     #[arg(long, value_name = "MINUTES")]
     minutes_at_most: Option<f64>,
-    /// How many times faster than the clock the population's time runs
+    /// Speed of simulated time
     #[arg(long, value_name = "FACTOR", default_value_t = 1.0)]
     time_scale: f64,
-    /// Largest deviation of the events per minute, in per cent
+    /// A trial fails if its events per minute deviate by more
     #[arg(long, value_name = "PERCENT", default_value_t = 2.0)]
     within: f64,
-    /// Seed of all random choices. Without it, a new one
-    #[arg(long)]
+    /// Seed for all random choices. Random by default
+    #[arg(long, value_name = "N")]
     seed: Option<u64>,
     #[command(flatten)]
     target: Options,

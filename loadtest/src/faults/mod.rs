@@ -36,22 +36,22 @@ pub(crate) const PROBE_EVERY: Duration = Duration::from_millis(50);
 /// What every fault run needs to know.
 #[derive(Debug, Clone, Args)]
 pub struct Plan {
-    /// The castor program, which starts killed nodes again
-    #[arg(long, default_value = "castor")]
+    /// Binary that restarts killed nodes
+    #[arg(long, value_name = "FILE", default_value = "castor")]
     pub castor: PathBuf,
-    /// Sessions to begin before the first fault
-    #[arg(long, default_value = "200", value_parser = time::sessions())]
+    /// Sessions created before the first fault
+    #[arg(long, value_name = "N", default_value = "200", value_parser = time::sessions())]
     pub sessions: usize,
-    /// Load: pairs of a ticket and its validation per second
-    #[arg(long = "rate", value_name = "RATE", default_value_t = 50.0)]
+    /// Pairs (ticket issue and validation) per second
+    #[arg(long = "rate", value_name = "N", default_value_t = 50.0)]
     pub pairs_per_second: f64,
-    /// Load: sign-ins per second
-    #[arg(long = "sign-ins", value_name = "SIGN_INS", default_value_t = 2.0)]
+    /// Logins per second
+    #[arg(long = "sign-ins", value_name = "N", default_value_t = 2.0)]
     pub sign_ins_per_second: f64,
-    /// Seconds of load to measure after each fault
+    /// Measurement time after each fault
     #[arg(long, value_name = "SECONDS", default_value = "8", value_parser = time::seconds(0..=u64::MAX))]
     pub observe: Duration,
-    /// Seconds until a started node must be ready
+    /// Deadline for a restarted node to be ready
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = time::seconds(0..=u64::MAX))]
     pub ready_within: Duration,
     /// Seed of random choices.

@@ -73,7 +73,7 @@ pub async fn run(
 ) -> anyhow::Result<Report> {
     let few = "this test needs at least three nodes (castor demo)";
     let mut ground = Ground::open(lab, plan, 3, few).await?;
-    ground.which = |_| "of people".to_owned();
+    ground.which = |_| "of users".to_owned();
     let mut run = Run { ground, wanted };
     let done = run.all_steps().await;
     run.ground.close("faults refill", done, environment).await
@@ -124,7 +124,7 @@ impl Run<'_> {
         let expected = self
             .held(0)
             .await
-            .context("the first node does not tell its number of sessions")?;
+            .context("the first node does not report its number of sessions")?;
         let node = self.ground.processes[at].node.clone();
         let ready = format!("{}/ready", node.ops_url);
         let nemesis = format!("start {}", node.name);
@@ -169,7 +169,7 @@ impl Run<'_> {
         seen.held = self
             .held(at)
             .await
-            .context("a ready node does not tell its number of sessions")?;
+            .context("a ready node does not report its number of sessions")?;
         // Sessions that were signed out meanwhile are missing in both.
         let expected = expected.min(self.held(0).await.unwrap_or(expected));
         say(&format!(
@@ -182,10 +182,13 @@ impl Run<'_> {
                 .unwrap_or("castor status was not asked in time"),
         ));
         if seen.held < expected {
-            bail!("{} said too early that it was ready", node.name);
+            bail!("{} reported ready too early", node.name);
         }
         if donor.is_some() && !seen.donor_died {
-            bail!("{} was filled before a donor could be killed", node.name);
+            bail!(
+                "{} finished its initial sync before a source could be killed",
+                node.name
+            );
         }
         Ok(seen)
     }
@@ -208,11 +211,11 @@ impl Run<'_> {
         let checked = self.ground.check(dead).await;
         let donors = self.ground.processes.len() - 1 - dead.len();
         let name = format!(
-            "{} filled with {} sessions from {donors}{}",
+            "{} synced {} sessions from {donors}{}",
             self.ground.processes[at].node.name,
             filled.held,
             if filled.donor_died {
-                " after a donor died"
+                " after a source died"
             } else {
                 ""
             },

@@ -104,7 +104,7 @@ impl Step {
         self.sign_ins_failed_until_ms = millis(until);
         if first.is_none_or(|time| time > SIGN_IN_BOUND) || until > SIGN_IN_BOUND {
             self.failures.push(format!(
-                "new sign-ins did not work {SIGN_IN_BOUND:?} after the loss"
+                "new logins did not work {SIGN_IN_BOUND:?} after the loss"
             ));
         }
     }
@@ -120,7 +120,7 @@ impl Step {
         let refused = self.seen.tally.count(Mistake::Refused);
         if refused > 0 && self.allowed != Allowed::Majority {
             self.failures.push(format!(
-                "{refused} live tickets refused though a majority lived"
+                "{refused} live tickets refused although a majority was up"
             ));
         }
         let other = self.seen.tally.false_answers() - refused;
@@ -218,7 +218,7 @@ impl Report {
         let title = match self.run {
             "faults kill" => "Nodes killed and started again under load",
             "faults stop" => "Nodes stopped under load",
-            "faults refill" => "Killed nodes filled again under load",
+            "faults refill" => "Initial sync of killed nodes under load",
             other => other,
         };
         let mut run = Run::new(Kind::Faults, title, self.environment.clone());
@@ -228,9 +228,9 @@ impl Report {
         self.figures(&mut run);
         run.tables.push(self.table());
         run.note(format!(
-            "Load through the front door the whole time: {} pairs (a ticket issued and validated) \
-             and {} sign-ins a second, open loop. After each step every session acknowledged so \
-             far is asked for at every node that is up.",
+            "Constant load through the reverse proxy: {} pairs (a ticket issued and validated) \
+             and {} logins a second, open loop. After each step, every acknowledged session is \
+             checked at every running node.",
             self.pairs_per_second, self.sign_ins_per_second
         ))
         .note(format!(
@@ -308,8 +308,8 @@ impl Report {
                 ("pair p50, ms", pair(50.0)),
                 ("pair p99, ms", pair(99.0)),
                 ("slowest, ms", pair(100.0)),
-                ("first sign-in after, ms", step.sign_in_after_ms.into()),
-                ("sign-ins failing until, ms", failing.into()),
+                ("first login after, ms", step.sign_in_after_ms.into()),
+                ("logins failing until, ms", failing.into()),
                 ("ready after, ms", step.ready_after_ms.into()),
             ]
         })

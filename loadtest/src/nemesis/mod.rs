@@ -32,40 +32,41 @@ pub struct Plan {
     /// Which ones, in this order.
     #[arg(skip)]
     pub names: Vec<Nemesis>,
-    /// The castor program
-    #[arg(long, default_value = "castor")]
+    /// The castor binary
+    #[arg(long, value_name = "FILE", default_value = "castor")]
     pub castor: PathBuf,
-    /// The castor program of the previous release, for rolling-upgrade
-    #[arg(long, value_name = "CASTOR")]
+    /// The previous release's binary, for rolling-upgrade
+    #[arg(long, value_name = "FILE")]
     pub before: Option<PathBuf>,
-    /// How long each fault lasts
+    /// Duration of each fault. Partitions are checked from 8 s on, so use more
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = time::parse)]
     pub duration: Duration,
-    /// Delay of the line between two sites, in each direction
+    /// One-way delay between two sites
     #[arg(long, value_name = "TIME", default_value = "10ms", value_parser = time::parse)]
     pub line: Duration,
-    /// Nodes of the cluster
-    #[arg(long, default_value = "3", value_parser = value_parser!(u16).range(2..=NODES_MAX).map(usize::from))]
+    /// Cluster size, at most 30. Two sites need four or five
+    #[arg(long, value_name = "N", default_value = "3", value_parser = value_parser!(u16).range(2..=NODES_MAX).map(usize::from))]
     pub nodes: usize,
-    /// Number of starts of all nodes in start-together
-    #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..=1000))]
+    /// Repetitions of start-together
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..=1000))]
     pub starts: u32,
-    /// Sessions to begin before each fault
-    #[arg(long, default_value = "40", value_parser = time::sessions())]
+    /// Sessions created before each fault
+    #[arg(long, value_name = "N", default_value = "40", value_parser = time::sessions())]
     pub sessions: usize,
-    /// Load: pairs of a ticket and its validation per second
-    #[arg(long, default_value_t = 30.0)]
+    /// Pairs (ticket issue and validation) per second
+    #[arg(long, value_name = "N", default_value_t = 30.0)]
     pub rate: f64,
-    /// Load: logins per second of each kind: OIDC, SAML with either binding, and TOTP
-    #[arg(long, default_value_t = 2, value_parser = value_parser!(u32).range(0..=100))]
+    /// Logins per second for each of OIDC, SAML redirect binding, SAML POST binding and TOTP; 0
+    /// leaves only CAS
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = value_parser!(u32).range(0..=100))]
     pub logins: u32,
-    /// Load: races per second, in which two nodes validate the same ticket at the same moment
-    #[arg(long)]
+    /// Validation races between two nodes, per second
+    #[arg(long, value_name = "N")]
     pub races: Option<f64>,
-    /// Seed of all random choices. Without it, a new one
-    #[arg(long)]
+    /// Seed for all random choices. Random by default
+    #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
-    /// Folder for the histories, and for the logs of the nodes and of nginx
+    /// Directory for each fault's NAME.jsonl and the node and nginx logs
     #[arg(long, value_name = "DIR")]
     pub history: Option<PathBuf>,
 }
@@ -86,59 +87,62 @@ impl Plan {
 /// What can be done to a site, as the help says it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Nemesis {
-    /// kill -9 of one node, started again later
+    /// kill -9 of one node, and a later restart
     KillOne,
-    /// SIGTERM and start of each node in turn; no request may fail
+    /// SIGTERM and restart of each node, waiting only for /ready; no request or correct TOTP code
+    /// may fail
     RollingRestart,
-    /// each node from the previous release to this one, back, and forward again for good; no request may fail
+    /// upgrade from the previous release, rollback, and final upgrade; no request may fail
     RollingUpgrade,
     /// SIGSTOP of one node for 5 s
     Pause,
-    /// one node cut off from the others and from nginx
+    /// one node is cut off from its peers and nginx
     Isolate,
-    /// everything that one node sends to the others is lost
+    /// one node's packets to its peers are lost
     OneWay,
-    /// a minority cut off from the majority, nginx reaches both
+    /// a partition where nginx reaches both sides. With three or four nodes, the minority is one
+    /// node
     Split,
-    /// two nodes cut off from each other, and from nobody else
+    /// only the link between two nodes is cut
     CutPair,
-    /// one node killed, and started again while it is cut off from the others
+    /// a killed node restarts, reachable by nginx but not its peers
     RestartCut,
-    /// a new node that nginx reaches, but no other node; no request may fail
+    /// a new node is reachable only by nginx; no request may fail
     NewNodeFirewall,
-    /// one host loses power: its node is gone, and all packets are dropped
+    /// one host loses power and drops all packets, including nginx's
     PowerOff,
-    /// seeds are names and the first name server is silent; one node is killed and started
+    /// seeds are host names, and the first of two name servers never responds; one node is killed
+    /// and restarted
     SlowDns,
-    /// nobody reads the output of the nodes; one node is killed and started
+    /// log and audit log go to full, unread pipes; after 3 s one node is killed and restarted
     UnreadLog,
-    /// 100 ms and 5 % loss between all hosts
+    /// 100 ms delay and 5 % loss between all hosts
     SlowLossy,
-    /// one node cut off and back every second
+    /// one node disconnects and reconnects every second
     Flap,
-    /// kill -9 of two nodes at once, both started again
+    /// kill -9 of two nodes at once, and a later restart
     KillTwo,
-    /// all nodes started at the same moment, again and again
+    /// all nodes start simultaneously, repeatedly
     StartTogether,
     /// the clock of one node jumps an hour ahead, and back
     ClockAhead,
     /// the clock of one node jumps an hour back, and ahead again
     ClockBehind,
-    /// one node cannot open any more files or connections
+    /// one node runs out of file descriptors
     FdLimit,
-    /// one node gets so little memory that the kernel kills it
+    /// one node is OOM-killed
     MemoryLimit,
-    /// the disk of one node's audit file is full
+    /// one node's audit disk is full
     DiskFull,
     /// one more node joins, another leaves
     AddRemove,
-    /// two sites: sign-ins measured without delay between them, then with that of --line
+    /// two sites: logins to a service are timed without and with the --line delay
     SlowLine,
-    /// two sites: the line between them cut, people go on at both
+    /// two sites: the link is cut while both serve users; no request may fail
     CutLine,
-    /// two sites: the one with the active proxy lost, people go on at the other
+    /// two sites: the site with the active proxy is lost; no request at the other may fail
     LoseActive,
-    /// two sites: the one with the passive proxy lost
+    /// two sites: the site with the passive proxy is lost; no request at the other may fail
     LosePassive,
 }
 

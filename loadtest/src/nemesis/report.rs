@@ -136,7 +136,7 @@ impl Outcome {
     fn visits(&self) -> impl Iterator<Item = (String, &Latencies)> {
         self.lines.iter().flat_map(|Line { delay_ms, visits }| {
             [
-                ("sign-in for an application", &visits.sign_in),
+                ("login for a service", &visits.sign_in),
                 ("validation", &visits.validation),
             ]
             .map(|(step, times)| (format!("{step}, line of {delay_ms} ms"), times))
@@ -176,8 +176,8 @@ impl Report {
             .count("lost_cookies", self.lost_cookies());
         run.tables.push(self.table());
         run.note(format!(
-            "Judged are the histories, by the rules of castor-loadtest check: {} operations; of them \
-             {} had no answer or 5xx, which faults may bring.",
+            "The histories were verified by the rules of castor-loadtest check: {} operations, of \
+             which {} got no response or a 5xx, as is possible during faults.",
             self.sum(Verdict::operations),
             self.sum(|verdict| verdict.unknown)
         ));

@@ -73,7 +73,7 @@ pub async fn all(
         }
         if *nemesis == Nemesis::RollingUpgrade && plan.before.is_none() {
             say(&format!(
-                "{name} needs --before, the program of another release"
+                "{name} needs --before, the binary of another release"
             ));
             continue;
         }

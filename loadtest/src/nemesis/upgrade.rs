@@ -83,7 +83,7 @@ impl Injection<'_, '_> {
         let status = self.site.process(victim)?.ended(READY_WITHIN).await;
         let status = status.context("the previous release is not refused after the upgrade")?;
         if status.success() {
-            bail!("{name} was refused, and ended as if all were well");
+            bail!("{name} was refused, but exited successfully");
         }
         let mut told = false;
         for index in &others {

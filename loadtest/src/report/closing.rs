@@ -29,7 +29,7 @@ fn end(run: &Run) -> &'static str {
         (Ended::Interrupted, true) => "interrupted: nothing was wrong in the part that ran",
         (Ended::Interrupted, false) => "FAILED, interrupted: the figures are of the part that ran",
         (Ended::Whole, false) => "FAILED",
-        (Ended::Whole, true) if run.verdict.judged == 0 => "no answer was judged",
+        (Ended::Whole, true) if run.verdict.judged == 0 => "no response was checked",
         (Ended::Whole, true) => "passed",
     }
 }
@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn only_a_whole_run_with_right_answers_has_passed() {
         let mut run = Run::new(Kind::Bench, "a", Environment::default());
-        assert_eq!(closing(&run), "no answer was judged\n");
+        assert_eq!(closing(&run), "no response was checked\n");
         run.verdict.judged = 1;
         assert_eq!(closing(&run), "passed\n");
         run.ended = Ended::Interrupted;

@@ -137,7 +137,7 @@ fn percentiles(latencies: &[&Latency], unit: &str, page: &mut String) {
     let frame = Frame {
         title: "Latency by percentile",
         y_title: unit,
-        x_title: "so many per cent of the answers were as fast or faster".to_owned(),
+        x_title: "percent of the responses that were as fast or faster".to_owned(),
         x: Scale::nines(points().map(|(x, _)| *x).fold(99.0, f64::max)),
         y,
         height: HEIGHT,

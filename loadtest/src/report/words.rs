@@ -45,25 +45,25 @@ pub fn verdict(run: &Run) -> String {
     let verdict = &run.verdict;
     let (judged, wrong) = (number::count(verdict.judged), number::count(verdict.wrong));
     let mut text = match (verdict.judged, verdict.wrong) {
-        (0, 0) => "No answer was judged in this run.".to_owned(),
-        (_, 0) => format!("All {judged} answers were right."),
+        (0, 0) => "No response was checked in this run.".to_owned(),
+        (_, 0) => format!("All {judged} responses were correct."),
         _ if verdict.wrong > verdict.forgiven => {
             let forgiven = match verdict.forgiven {
                 0 => String::new(),
-                forgiven => format!(" The run forgives {}.", number::count(forgiven)),
+                forgiven => format!(" The run tolerates {}.", number::count(forgiven)),
             };
             format!(
-                "{wrong} of {judged} answers were wrong: {}.{forgiven}",
+                "{wrong} of {judged} responses were wrong: {}.{forgiven}",
                 kinds(run)
             )
         }
         _ => format!(
-            "Of {judged} answers {wrong} were not as on a healthy cluster, which this run allows: {}.",
+            "Of {judged} responses, {wrong} were not as on a healthy cluster, which this run allows: {}.",
             kinds(run)
         ),
     };
     if !verdict.failures.is_empty() && verdict.wrong <= verdict.forgiven {
-        text.push_str(" But the run missed what it had to reach, see below.");
+        text.push_str(" But the run exceeded a bound, see below.");
     }
     if run.ended == Ended::Interrupted {
         text.push_str(" It was interrupted: the figures are of the part that ran.");

@@ -123,7 +123,7 @@ impl Run {
     /// A run without a judged answer proves nothing, and has not passed.
     pub fn must_be_judged(&mut self) -> &mut Self {
         if self.verdict.judged == 0 && self.verdict.failures.is_empty() {
-            self.failed("nothing was measured: no answer was judged");
+            self.failed("nothing was measured: no response was checked");
         }
         self
     }

@@ -79,7 +79,7 @@ impl Curves {
     pub fn put(self, run: &mut Run) {
         run.sampled("requests", "1/s", self.requests);
         if !self.cores.is_empty() {
-            run.sampled("processor of all nodes", "cores", self.cores);
+            run.sampled("CPU of all nodes", "cores", self.cores);
         }
         for (name, points) in self.latencies {
             run.sampled_in("latency", name, "ms", points);

@@ -176,12 +176,12 @@ impl Day {
         let tickets = events.service_ticket_created;
         for (what, fewer, more) in [
             (
-                "sessions than sign-ins",
+                "sessions than logins",
                 sessions,
                 events.authentication_success,
             ),
             (
-                "sign-outs than sessions",
+                "logouts than sessions",
                 events.ticket_granting_ticket_destroyed,
                 sessions,
             ),

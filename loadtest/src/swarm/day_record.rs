@@ -41,8 +41,8 @@ pub fn of(outcome: &Outcome, day: &Day, environment: Environment) -> Run {
     let mut run = Run::new(Kind::Swarm, title, environment);
     run.note(day.about.clone());
     run.note(
-        "AUTHENTICATION_EVENT_TRIGGERED is one for each form or password that was sent; Apereo CAS, whose count is \
-         published, records about three for each sign-in.",
+        "AUTHENTICATION_EVENT_TRIGGERED is one for each form or password that was sent; Apereo \
+         CAS, whose count is published, records about three for each login.",
     );
     let seen = Events::from(outcome.everything());
     let rows = day.events.rows().into_iter().zip(seen.rows());
@@ -65,7 +65,7 @@ pub fn of(outcome: &Outcome, day: &Day, environment: Environment) -> Run {
 }
 
 fn hours(outcome: &Outcome, day: &Day) -> Plot {
-    let mut plot = Plot::new("Sign-ins in each hour of the day", "hour", "sign-ins");
+    let mut plot = Plot::new("Logins in each hour of the day", "hour", "logins");
     let mut by_hour = [0; HOURS];
     for (minute, counts) in outcome.seen.minutes.all().iter().enumerate() {
         if let Some(hour) = by_hour.get_mut(minute / 60) {
@@ -111,8 +111,8 @@ struct Row {
 pub fn compare(run: &Run, audit: &str) -> anyhow::Result<(Table, Vec<String>, bool)> {
     let audit: Audit = serde_json::from_str(audit)
         .context("this is not what castor audit report --json writes")?;
-    let columns = ["event", "seen by the load", "audit record", "difference"];
-    let mut table = Table::new("The load's events in the server's audit record", &columns);
+    let columns = ["event", "seen by the load", "audit log", "difference"];
+    let mut table = Table::new("The load's events in the server's audit log", &columns);
     let mut same = true;
     for (name, _) in Events::default().rows() {
         let seen = run.figures.iter().find(|figure| figure.name == name);

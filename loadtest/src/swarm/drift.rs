@@ -49,7 +49,7 @@ pub fn put(run: &mut Run, outcome: &Outcome) {
         return;
     }
     let memory = memory(outcome);
-    let title = "Whether it stays as it was";
+    let title = "Drift during the run";
     let rows = memory.iter().enumerate();
     run.tables
         .push(Table::of(title, rows, |(number, resident)| {
@@ -75,7 +75,7 @@ pub fn put(run: &mut Run, outcome: &Outcome) {
         }
     } else {
         run.note(format!(
-            "Drift of latencies is not told: it needs {} validations in the second quarter and in the last",
+            "Latency drift is not reported: it needs {} validations in the second quarter and in the last",
             answers_for(99.0)
         ));
     }

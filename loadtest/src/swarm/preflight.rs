@@ -87,13 +87,13 @@ async fn all(target: &Target, needs: Needs) -> anyhow::Result<Counts> {
 async fn made_up_ticket(target: &Target) -> anyhow::Result<()> {
     let front = &target.lab.cluster.front;
     let applications = target.applications(1);
-    let application = applications.first().context("no application")?;
+    let application = applications.first().context("no service")?;
     let what = match application.validate(front, "ST-1-nobody").await {
         Validation::Refused { .. } => return Ok(()),
         Validation::Unavailable(status) => SignIn::Unavailable(status).advice(),
         Validation::Failed(error) => SignIn::Failed(error).advice(),
         answer => format!(
-            "{answer}, by version {} of the protocol. A server without /p3/serviceValidate takes --protocol 2",
+            "{answer}, with protocol version {}. For a server without /p3/serviceValidate, use --protocol 2",
             target.protocol
         ),
     };
@@ -138,7 +138,7 @@ async fn accounts(target: &Target, wanted: usize) -> anyhow::Result<Counts> {
         let count = accounts.len();
         accounts.truncate(NAMED_MAX);
         let accounts = accounts.join("; ");
-        format!("{count} of {tried} accounts cannot sign in ({accounts}). {remedy}")
+        format!("{count} of {tried} accounts cannot log in ({accounts}). {remedy}")
     });
     let causes: Vec<String> = causes.collect();
     bail!(Unhealthy(format!(
@@ -158,7 +158,7 @@ async fn refusal(target: &Target) -> anyhow::Result<Counts> {
         .await;
     if !matches!(answer, SignIn::Done) {
         bail!(Unhealthy(format!(
-            "{front}: {} cannot sign in: {}",
+            "{front}: {} cannot log in: {}",
             account.user,
             answer.advice()
         )));
@@ -167,8 +167,8 @@ async fn refusal(target: &Target) -> anyhow::Result<Counts> {
     let out = person.sign_out(front).await;
     if !matches!(asked, TicketAnswer::Odd(_)) {
         bail!(Unhealthy(format!(
-            "{front}: the scenario needs an application that is registered and refused to everybody, and {} was not \
-             refused to {}: register it so, or name such a one with --refused-service",
+            "{front}: the scenario needs a registered service that denies all users, and {} did \
+             not deny {}: change its definition, or give another service with --refused-service",
             target.refused, account.user
         )));
     }
@@ -184,7 +184,7 @@ async fn refusal(target: &Target) -> anyhow::Result<Counts> {
 async fn checks(target: &Target) -> anyhow::Result<Counts> {
     let account = target.accounts.first().context("no account")?;
     let applications = target.applications(1);
-    let application = applications.first().context("no application")?;
+    let application = applications.first().context("no service")?;
     let mut done = Counts::default();
     for door in &target.replay_at {
         let password = account.password(false);

@@ -47,9 +47,9 @@ pub(super) fn common(run: &mut Run, outcome: &Outcome) {
     usage(run, outcome);
     let before = outcome.before;
     run.note(format!(
-        "Before the run {} sign-ins with {} sign-outs, {} checks of a password, {} refused tickets and {} refused \
-         validations looked whether the server has what the scenario needs. They are in its audit record and in the \
-         counts by audit action among the figures, and nowhere else.",
+        "The preflight check made {} logins with {} logouts, {} password checks, {} refused \
+         ticket requests and {} refused validations. They appear in the audit log and in the \
+         counts by audit action, but in no other figure.",
         before.sign_ins, before.sign_outs, before.checks, before.not_created, before.replays
     ));
     let mut all = outcome.everything();
@@ -128,8 +128,8 @@ fn late(run: &mut Run, outcome: &Outcome) {
     let p99 = outcome.seen.late.percentile_ms(99.0) / 1000.0 * outcome.plan.time_scale;
     if p99 > outcome.plan.scenario.patience() {
         run.short(format!(
-            "{}: 1 % of the steps began {p99:.1} s late in the population's time: the server or this machine is too \
-             slow for this time scale",
+            "{}: 1 % of the steps began {p99:.1} s late in simulated time: the server or this \
+             machine is too slow for this time scale",
             outcome.plan.name
         ));
     }
@@ -192,7 +192,7 @@ fn expected(run: &mut Run, outcome: &Outcome, population: &Population) {
             per(total.validations, outcome.minutes) * 60.0,
         ),
     ];
-    let title = "Beside what the source tells, in the population's time";
+    let title = "Compared with the published figures, in simulated time";
     run.tables
         .push(Table::of(title, rows, |(name, source, measured)| {
             [
@@ -212,7 +212,9 @@ pub fn off(measured: f64, source: f64) -> f64 {
 fn usage(run: &mut Run, outcome: &Outcome) {
     let used = outcome.cpu_seconds();
     let (Some(used), Some(share)) = (used, outcome.percent_of_a_core(used)) else {
-        run.note("the processor time of the nodes is not known: name them with --cluster, --pid or --metrics");
+        run.note(
+            "the CPU time of the nodes is not known: name them with --cluster, --pid or --metrics",
+        );
         return;
     };
     run.figure("cpu_of_nodes", used, "s");
@@ -220,7 +222,7 @@ fn usage(run: &mut Run, outcome: &Outcome) {
         "core_share_of_population_time",
         share,
         "%",
-        "processor time of all nodes, divided by the population's time. Where time is compressed, work that comes together is cheaper, and what nodes use when idle is less: measure at scale 1 for the share of a core in real time",
+        "CPU time of all nodes, divided by simulated time. In compressed time, concurrent work is cheaper and idle use is lower: measure at scale 1 for the share of a core in real time",
     );
     hashing(run, outcome);
 }
@@ -247,10 +249,10 @@ fn hashing(run: &mut Run, outcome: &Outcome) {
 pub fn latencies(run: &mut Run, outcome: &Outcome, prefix: &str) {
     let seen = &outcome.seen;
     for (name, latencies) in [
-        ("sign in (page and form)", &seen.sign_in),
+        ("log in (page and form)", &seen.sign_in),
         ("ticket", &seen.ticket),
         ("validate", &seen.validate),
-        ("sign out", &seen.sign_out),
+        ("log out", &seen.sign_out),
         ("lateness of the generator", &seen.late),
     ] {
         run.latency(&format!("{prefix}{name}"), latencies);
@@ -258,7 +260,7 @@ pub fn latencies(run: &mut Run, outcome: &Outcome, prefix: &str) {
 }
 
 fn plot(run: &mut Run, outcome: &Outcome, model: &Minutes) {
-    let title = "Events in each minute of the population";
+    let title = "Events per simulated minute";
     let mut plot = Plot::new(title, "minute", "events");
     let points = |minutes: &Minutes| -> Vec<(f64, f64)> {
         let events = minutes.all().iter().map(|counts| as_f64(counts.events()));

@@ -133,7 +133,9 @@ pub(super) async fn ask_in_vain(world: &World, life: &mut Life, at: f64, service
             seen.tally.right();
         } else if let TicketAnswer::Ticket(_) = answer {
             seen.tally.mistake(Mistake::Malformed, || {
-                format!("{service} must be registered, and for nobody of the accounts; there was a ticket")
+                format!(
+                    "{service} must be registered and deny all accounts, but a ticket was issued"
+                )
             });
         } else {
             judge::ticket(&mut seen.tally, answer);
@@ -185,10 +187,10 @@ fn judge_validation(
     let mut attributes = attributes.clone();
     attributes.sort();
     let wrong = match account.missing(&attributes) {
-        Some(name) => Some(format!("{name} is not as the account has it")),
+        Some(name) => Some(format!("{name} differs from the accounts file")),
         None => match life.released.get(&service) {
             Some(before) if *before != attributes => {
-                Some("others than before in this session".to_owned())
+                Some("the attributes changed during the session".to_owned())
             }
             _ => None,
         },

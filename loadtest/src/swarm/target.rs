@@ -25,46 +25,50 @@ use crate::whose::may_load;
 pub struct Options {
     #[command(flatten)]
     pub named: Named,
-    /// Description of a running cluster, from castor demo
+    /// Cluster file, as written by castor demo
     #[arg(long, value_name = "FILE")]
     pub cluster: Option<PathBuf>,
     /// Service URLs to get tickets for, registered at the server; the n in braces becomes a number
-    #[arg(long, default_value = "http://127.0.0.1/castor-loadtest/app{n}")]
+    #[arg(
+        long,
+        value_name = "URL",
+        default_value = "http://127.0.0.1/castor-loadtest/app{n}"
+    )]
     pub service: String,
-    /// URL of an application that is registered but refuses all these accounts; needed by the
-    /// scenario new_school
+    /// URL of a registered service that denies all accounts; needed by the scenario new_school
     #[arg(
         long,
         value_name = "URL",
         default_value = "http://127.0.0.1/castor-loadtest-refused"
     )]
     pub refused_service: String,
-    /// Longest time of a request, in seconds
+    /// Request timeout
     #[arg(long, value_name = "SECONDS", default_value = "15", value_parser = seconds(1..=600))]
     pub timeout: Duration,
     /// Source addresses of the browsers, FIRST-LAST, or any. On loopback, 127.0.1.1-127.0.1.250
     #[arg(long, value_name = "RANGE")]
     pub browsers_from: Option<Addresses>,
-    /// Source addresses of the applications. On loopback, 127.0.2.1-127.0.2.250
+    /// Source addresses of the services. On loopback, 127.0.2.1-127.0.2.250
     #[arg(long, value_name = "RANGE")]
     pub applications_from: Option<Addresses>,
-    /// URL of a node at which used tickets are tried again. Can be repeated. Without it, the nodes
-    /// of the cluster
+    /// URL of a node for replays. Can be repeated. Defaults to the cluster's nodes
     #[arg(long, value_name = "URL")]
     pub node: Vec<String>,
-    /// Process of the server on this machine, to measure its processor time. Can be repeated
+    /// Local process of the server, to measure its CPU time. Can be repeated. Defaults to the
+    /// cluster's
     #[arg(long, value_name = "PID")]
     pub pid: Vec<u32>,
-    /// Prometheus page of the server, to measure its processor time. Can be repeated
+    /// Prometheus endpoint of the server, to measure its CPU time. Can be repeated. Defaults to the
+    /// cluster's
     #[arg(long, value_name = "URL")]
     pub metrics: Vec<String>,
     /// Version of the CAS protocol for validations
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u8).range(2..=3))]
+    #[arg(long, value_name = "VERSION", default_value_t = 3, value_parser = value_parser!(u8).range(2..=3))]
     pub protocol: u8,
-    /// Share of the used tickets that are tried again, which must fail
+    /// Fraction of used tickets to replay, which must fail
     #[arg(long, value_name = "SHARE", default_value_t = 0.02)]
     pub replay: f64,
-    /// Confirm that you may put load on a server that is not on this machine
+    /// Confirm that you may load a remote server
     #[arg(long)]
     pub i_own_this_target: bool,
 }

@@ -56,8 +56,8 @@ pub fn record(tried: &[Tried], within: f64, interrupted: bool, environment: Envi
     run.note("Trial 02: the publication's text says events per second; its table and 50 users say per minute.");
     run.note("Trial 06: headed 20 minutes in the publication; it lasted from 16:35 to 16:50, and does so here.");
     run.note(
-        "Net sessions are those that began less those that were signed out, in each minute. They are not judged: \
-         the description predicts what the model shows, the publication shows less.",
+        "Net sessions are new sessions minus logouts, per minute. They are not checked, because \
+         the publication shows fewer than its own description predicts.",
     );
     run
 }
@@ -139,10 +139,10 @@ fn usage(tried: &[Tried]) -> Table {
             ("trial", one.trial.name.into()),
             ("users", u64::from(one.trial.users).into()),
             ("seconds on the clock", round(outcome.seconds).into()),
-            ("processor of all nodes, s", all.map(round).into()),
+            ("CPU of all nodes, s", all.map(round).into()),
             ("of it hashing, s", hashing.map(round).into()),
             ("the rest, s", rest.map(round).into()),
-            ("all, % of the population's time", share(all)),
+            ("all, % of simulated time", share(all)),
             ("hashing, %", share(hashing)),
             ("the rest, %", share(rest)),
             ("ticket p99, ms", p99(&outcome.seen.ticket)),

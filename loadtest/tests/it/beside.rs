@@ -70,7 +70,7 @@ async fn what_differs_between_two_servers_is_listed() {
     assert_eq!(pairs[1]["differences"][0]["old"], "refused (status 403)");
 
     let says = beside(folder.path(), "wrong", &honest, &lax, &[], 3).await;
-    assert!(says.contains("cannot sign in"), "{says}");
+    assert!(says.contains("cannot log in"), "{says}");
     let says = beside(
         folder.path(),
         PASSWORD,
@@ -80,5 +80,5 @@ async fn what_differs_between_two_servers_is_listed() {
         2,
     )
     .await;
-    assert!(says.contains("definitions are patterns"), "{says}");
+    assert!(says.contains("not its pattern"), "{says}");
 }

@@ -262,10 +262,10 @@ fn a_bad_line_is_named_with_what_is_wrong() {
     let overlap = r#""proc":1,"node":"n1","f":"probe","t0":9,"t1":10,"out":"ok""#;
     let ends = r#""nemesis":"cut","phase":"end","t":5"#;
     for (lines, line, what) in [
-        (vec![orphan.as_str()], 2, "sign-in is not in the history"),
+        (vec![orphan.as_str()], 2, "login is not in the history"),
         (vec![LOGIN, unknown, again], 4, "process 2 calls again"),
         (vec![LOGIN, overlap], 3, "before its last call ended"),
-        (vec![LOGIN, LOGIN], 3, "was signed in before"),
+        (vec![LOGIN, LOGIN], 3, "was logged in before"),
         (vec![ends], 2, "ends without having begun"),
         (vec![LOGIN, "\"f\":\"jump\""], 3, "\"f\" is \"jump\""),
     ] {

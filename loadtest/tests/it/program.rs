@@ -72,82 +72,6 @@ async fn a_race_writes_a_history_that_check_judges() {
     }
 }
 
-/// The entries that `--help` lists below a heading: the first word of each.
-fn entries<'a>(help: &'a str, heading: &str) -> Vec<&'a str> {
-    let (_, rest) = help.split_once(heading).unwrap_or_default();
-    let lines = rest.lines().skip(1).take_while(|line| !line.is_empty());
-    let names = lines.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
-    let names = names.filter_map(|line| line.split_whitespace().next());
-    names.filter(|name| *name != "help").collect()
-}
-
-/// Every option of the program, with its default.
-fn options(help: &str) -> Vec<(String, Option<String>)> {
-    let words = help.split_whitespace().collect::<Vec<_>>().join(" ");
-    let (_, all) = words.split_once("Options: ").unwrap();
-    let all = all
-        .split(" Example")
-        .next()
-        .unwrap()
-        .replace("-h, --help", "");
-    let parts = all.split("--").skip(1).filter(|part| part.contains(' '));
-    let name = |part: &str| part.split([' ', ',']).next().unwrap().to_owned();
-    let default = |part: &str| {
-        let (_, default) = part.split_once("[default: ")?;
-        Some(default.split(']').next()?.to_owned())
-    };
-    parts
-        .map(|part| (format!("--{}", name(part)), default(part)))
-        .collect()
-}
-
-/// The page has every command and every option with its default, and no others.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_reference_page_has_every_option() {
-    let page = include_str!("../../../docs/reference/loadtest.md");
-    // Table rows one by one, and whole paragraphs.
-    let is_row = |block: &&str| block.starts_with('|');
-    let (tables, mut statements): (Vec<&str>, Vec<&str>) = page.split("\n\n").partition(is_row);
-    statements.extend(tables.into_iter().flat_map(str::lines));
-    let mut commands = Vec::new();
-    let all = run(0, "--help", &[]).await.out;
-    for command in entries(&all, "Commands:") {
-        let help = run(0, command, &["--help"]).await.out;
-        let below = entries(&help, "Commands:").into_iter();
-        commands.extend(below.map(|name| format!("{command} {name}")));
-        if command != "bench" {
-            commands.push(command.to_owned());
-        }
-    }
-    assert!(commands.len() > 15, "{commands:?}");
-    let mut known = std::collections::BTreeSet::new();
-    for command in &commands {
-        let heading = format!("# castor-loadtest {command}\n");
-        assert!(page.contains(&heading), "no section {heading}");
-        let help = run(0, command, &["-h"]).await.out;
-        for (option, default) in options(&help) {
-            let default = default.unwrap_or_default();
-            let says = |text: &&str| {
-                let mut pieces = text.split('`').skip(1).step_by(2);
-                let is_named = pieces.any(|code| code.split(' ').next() == Some(&option));
-                is_named && text.contains(&default)
-            };
-            assert!(
-                statements.iter().any(says),
-                "{command}: {option} with {default:?} is not in docs/reference/loadtest.md"
-            );
-            known.insert(option);
-        }
-    }
-    for row in page.lines().filter(|line| line.starts_with("| `--")) {
-        let cell = row.split(" | ").next().unwrap();
-        for code in cell.split('`').skip(1).step_by(2) {
-            let option = code.split(' ').next().unwrap();
-            assert!(known.contains(option), "no command has {option}");
-        }
-    }
-}
-
 /// Checks that need no root must refuse before anything is created; `make faults` tests the rest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn faults_refuse_what_they_do_not_know() {
@@ -167,7 +91,7 @@ async fn a_cluster_that_does_not_come_up_is_told_with_what_it_said() {
         (inside("none"), &["cannot start"][..]),
         (
             "/bin/echo".to_owned(),
-            &["3 nodes did not come up", "--nodes 3"],
+            &["3 nodes did not start", "--nodes 3"],
         ),
     ] {
         for bench in ["bench growth --nodes 3", "bench factors"] {

@@ -151,7 +151,7 @@ fn empty_and_odd_records_are_drawn() {
     let page = report::page(&runs);
     parts(&page);
     assert!(!page.contains("NaN") && !page.contains("inf"), "{page}");
-    assert!(page.contains("No answer was judged") && !report::markdown(&runs).is_empty());
+    assert!(page.contains("No response was checked") && !report::markdown(&runs).is_empty());
 }
 
 #[test]

@@ -39,7 +39,7 @@ async fn a_run_leaves_record_and_history_and_its_exit_code_judges() {
             let series = record.series.iter().find(of);
             assert!(series.is_some_and(|one| !one.points.is_empty()), "{name}");
         }
-        assert_eq!(table(&record, "Whether it stays").rows.len(), 4);
+        assert_eq!(table(&record, "Drift during").rows.len(), 4);
         let drift = figure(&record, "drift_of_validate_p50");
         assert!(drift.is_none(), "of so few answers: {drift:?}");
         run(code, "check", &[&history]).await;
@@ -98,7 +98,7 @@ async fn what_is_missing_is_named_before_anybody_hatches() {
         (
             Defect::RefusesNobody,
             day,
-            ["not refused", "--refused-service"],
+            ["did not deny", "--refused-service"],
         ),
     ] {
         let setup = Setup::new(&[defect]).await;

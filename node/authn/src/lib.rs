@@ -414,6 +414,8 @@ impl Chain {
                             self.accepted(principal, handler.name(), known).await
                         }
                         Some(true) => {
+                            // Log reference: logins/duplicate-name | The same user name is in the users file and a directory, or in two
+                            // directories | Rename one of the users
                             tracing::error!(
                                 handler = handler.name(),
                                 "a user cannot log in, because another user in an earlier \

@@ -325,6 +325,7 @@ fn measured<T>(spent: &Counter, work: impl FnOnce() -> T) -> T {
 fn work(jobs: &Mutex<Receiver<Job>>, waiting: &AtomicUsize, spent: &Counter) {
     // On Linux each thread has its own nice value. If it cannot be lowered, only fairness suffers.
     if let Err(error) = rustix::process::setpriority_process(None, NICE) {
+        // Log reference: logins/priority | The system does not allow a lower priority | None. Validations may be slower during a login peak
         tracing::warn!(%error, "password threads run at normal priority");
     }
     // The system has to clear fresh memory for each check, which takes time. So the thread keeps its memory while more

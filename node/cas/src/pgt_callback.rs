@@ -70,6 +70,8 @@ pub(crate) async fn deliver_pgt(
         );
     };
     if let Err(refused) = permit(registered, proxies, url) {
+        // Log reference: tickets/pgt-callback | The definition does not allow the callback, or the callback did not respond | See
+        // [Proxying](http.md#proxying)
         tracing::warn!(
             service = registered.id,
             callback = %host_of(url),
@@ -105,6 +107,7 @@ pub(crate) async fn deliver_pgt(
     };
     let whole = with_ids(url, made.iou.as_str(), made.id.as_str());
     if let Err(error) = call_back(context, &whole, registered.proxy.names_host(url)).await {
+        // Log reference: tickets/pgt-callback
         tracing::warn!(service = registered.id, %error, "proxy-granting ticket not delivered");
         not_created(&error.to_string());
         gate::revoke_proxy_grant(context, &made.id).await;

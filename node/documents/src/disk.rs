@@ -8,9 +8,13 @@ use crate::version::Version;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     /// There is no space left.
+    // Log reference: documents/disk-full | The disk that holds `node.state_folder` is full | Free some space. The node then catches up by
+    // itself
     #[error("the disk is full: free some space, then try again")]
     Full,
     /// It can be read, but not written.
+    // Log reference: documents/read-only | The disk is read-only, or the folder has another owner | Follow the message. Until then, the
+    // node uses what it has loaded, and you can make changes on other nodes
     #[error("{0} cannot be written: make it writable for the service, then restart the node")]
     ReadOnly(PathBuf),
     /// Another process has it open.

@@ -140,6 +140,7 @@ impl Servers {
                 Err(error @ Error::Refused { code: 49, .. }) => return Err(error),
                 Err(error) => {
                     server.cannot_serve();
+                    // Log reference: logins/directory
                     tracing::warn!(%error, "an LDAP server is unavailable");
                     failure.get_or_insert(error);
                 }

@@ -215,11 +215,13 @@ pub async fn exposition(health: &Health, metrics: &Metrics) -> Response {
         .set(i64::from(health.readiness() == Readiness::Ready));
     if let Err(error) = health.handle.refresh_metrics().await {
         // The scrape shows the last values; the counter of refused requests says why.
+        // Log reference: listeners/metrics | The node is overloaded, or there is a bug | Report it if it persists
         tracing::warn!(%error, "the gauges of replication are not fresh");
     }
     match metrics.expose() {
         Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => {
+            // Log reference: listeners/metrics
             tracing::error!(%error, "cannot print the metrics");
             word(
                 StatusCode::INTERNAL_SERVER_ERROR,

@@ -81,6 +81,8 @@ impl Changes {
                 changed,
             },
             Err(error) => {
+                // Log reference: files/watch | The folder does not exist, or `fs.inotify.max_user_instances` or `max_user_watches` is
+                // reached | Create the folder, or raise the limit. Until then, run `systemctl reload castor` after changes
                 tracing::warn!(%error, "files cannot be watched; after a change send SIGHUP");
                 Self {
                     shares,
@@ -134,6 +136,7 @@ async fn reload(reloader: Arc<Reloader>) {
     // A reload reads files, parses certificates and compiles patterns, which would block a thread
     // that serves requests.
     if let Err(error) = tokio::task::spawn_blocking(move || reloader.reload()).await {
+        // Log reference: files/reload | A bug | Report it
         tracing::error!(%error, "the reload was cut short");
     }
     tell(&[NotifyState::Ready]);

@@ -35,7 +35,7 @@ impl LogQueue {
     pub fn start(output: impl Write + Send + 'static) -> io::Result<Self> {
         let dropped = IntCounter::new(
             "castor_log_dropped_total",
-            "Log lines that were dropped because the log was not read or could not be written.",
+            "Log lines dropped because the output was blocked or failed.",
         );
         let dropped = dropped.map_err(io::Error::other)?;
         let (messages, queue) = mpsc::sync_channel(LINES_MAX);

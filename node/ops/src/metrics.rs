@@ -80,7 +80,7 @@ impl Metrics {
         let build = IntGaugeVec::new(
             Opts::new(
                 "castor_build_info",
-                "Always 1; the labels are version, revision and wire version of the program.",
+                "Always 1; the labels describe the build.",
             ),
             &["version", "revision", "wire"],
         )?;
@@ -88,46 +88,47 @@ impl Metrics {
         build
             .with_label_values(&[VERSION, revision(), &wire.to_string()])
             .set(1);
-        let ready = IntGauge::new("castor_ready", "1 while this node accepts requests.")?;
+        let ready = IntGauge::new("castor_ready", "1 while the node accepts requests.")?;
         registry.register(Box::new(ready.clone()))?;
         let reload_success = IntGauge::new(
             "castor_config_reload_success",
-            "1 if the last reload succeeded, 0 if something in it was refused.",
+            "1 if the last reload succeeded, 0 if any part was rejected.",
         )?;
         reload_success.set(1);
         registry.register(Box::new(reload_success.clone()))?;
         let degraded = IntGauge::new(
             "castor_degraded",
-            "1 while this node works without a file, or part of one, that has a mistake; castor status names it.",
+            "1 while the node runs without a directory or ignores all or part of an invalid file. \
+             `castor status` names the file and line.",
         )?;
         registry.register(Box::new(degraded.clone()))?;
         let certificate_expiry = GaugeVec::new(
             Opts::new(
                 "castor_certificate_expiry_timestamp_seconds",
-                "Time at which a certificate expires.",
+                "Certificate expiry; `cert` is `http`, `cluster` or `saml`.",
             ),
             &["cert"],
         )?;
         registry.register(Box::new(certificate_expiry.clone()))?;
         let saml_metadata_expiry = Gauge::new(
             "castor_saml_metadata_expiry_timestamp_seconds",
-            "When the first metadata of a SAML application ends; 0 if none does.",
+            "Earliest expiry of SP metadata; 0 if none expires.",
         )?;
         registry.register(Box::new(saml_metadata_expiry.clone()))?;
         let saml_metadata_fetched = Gauge::new(
             "castor_saml_metadata_fetched_timestamp_seconds",
-            "When the server that has not answered for longest last gave its SAML metadata; 0 if there is none.",
+            "Last response of the stalest metadata server; 0 if there is no server. Replicated.",
         )?;
         registry.register(Box::new(saml_metadata_fetched.clone()))?;
         let saml_metadata_failing = Gauge::new(
             "castor_saml_metadata_failing_sources",
-            "Servers whose SAML metadata this node could not fetch, or had to refuse, when it tried last.",
+            "Metadata servers whose last fetch failed or was rejected.",
         )?;
         registry.register(Box::new(saml_metadata_failing.clone()))?;
         let saml_metadata_fetches = IntCounterVec::new(
             Opts::new(
                 "castor_saml_metadata_fetches_total",
-                "Attempts to fetch SAML metadata.",
+                "SAML metadata fetches.",
             ),
             &["outcome"],
         )?;

@@ -124,8 +124,12 @@ impl Reloader {
     /// Notes the mistake of a part that was not taken.
     pub fn note(&self, name: &'static str, says: String) {
         if TAKEN_BY_ENTRY.contains(&name) {
+            // Log reference: files/refused-entries | The users file, an attribute file or a service definition has an error. The valid
+            // entries were loaded | Correct the file and line in the message
             tracing::error!(what = name, "some entries were refused: {says}");
         } else {
+            // Log reference: files/refused-file | A changed file has an error, and was not loaded | Correct the file and line in the
+            // message
             tracing::error!(
                 what = name,
                 "refused, the old content stays in force: {says}"
@@ -172,6 +176,7 @@ impl Watched {
         })?;
         for (folder, mode) in self.folders() {
             if let Err(error) = watcher.watch(&folder, mode) {
+                // Log reference: files/watch
                 tracing::warn!(folder = %folder.display(), %error, "this folder cannot be watched; after a change \
                     send SIGHUP");
             }

@@ -279,6 +279,7 @@ pub fn warnings(loaded: &Loaded) -> Vec<String> {
         .collect();
     if let Some(folder) = missing_audit_folder(config) {
         found.push(format!(
+            // Log reference: files/audit-folder | The folder for the audit log is missing | Create it, or let systemd create it
             "audit.file: {}: this folder does not exist; create it before you start the service",
             folder.display()
         ));
@@ -316,6 +317,7 @@ fn everybody_has_one_address(config: &Config) -> Option<String> {
     let counts = config.authn.throttle.enabled;
     (counts && by_proxy && http.trusted_proxies.is_empty()).then(|| {
         format!(
+            // Log reference: files/trusted-proxies | No reverse proxy is trusted | Set `http.trusted_proxies`
             "http.trusted_proxies: is empty, so all requests through a proxy on {} seem to come from the proxy, and \
              a few wrong passwords throttle everybody (authn.throttle); set it to the proxy's address, such as [\"127.0.0.1\"]",
             http.listen
@@ -341,6 +343,7 @@ fn exposed(key: &str, path: &Path) -> Option<String> {
             format!("run chmod {:04o} on it", mode & allowed & 0o640)
         };
         format!(
+            // Log reference: files/permissions
             "{key}: {}: mode {mode:04o} lets other users read or change this secret; {remedy}, and replace the \
              secret if others may have read it",
             path.display()

@@ -159,6 +159,8 @@ impl Saml {
                 match context.end(&presented, Way::Browser, asked_by).await {
                     Ok(outcome) => outcome,
                     Err(error) => {
+                        // Log reference: tickets/session-end | The node is temporarily unable to serve | Run `castor sessions end` again,
+                        // unless the message says that Castor will try again
                         tracing::warn!(%error, "a session could not be ended");
                         return context.error(ErrorKind::Unready);
                     }

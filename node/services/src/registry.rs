@@ -224,6 +224,7 @@ impl Snapshot {
         let mut tried = 0;
         let decided = self.decide(url, Protocol::Cas, &[], &mut tried);
         if let Err(error @ (Uncovered::TooHard(_) | Uncovered::TooMany)) = &decided {
+            // Log reference: tickets/service-url | A service sent an [ambiguous URL](http.md#service-urls) | Correct the URL in the service
             tracing::warn!("service URL refused: {error}");
         }
         Search {

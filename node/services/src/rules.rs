@@ -247,6 +247,7 @@ pub fn fit_into_session<'a>(user: &mut Principal, conditions: impl Iterator<Item
     user.attributes
         .retain(|(name, _)| !oversized.contains(name));
     for (attribute, results) in oversized.iter().zip(&results) {
+        // Log reference: logins/large-attribute | An attribute is too large | Remove it from `attributes`
         tracing::warn!(
             person = user.id,
             attribute,

@@ -213,6 +213,8 @@ async fn look(directory: &LdapAuthenticator, people: &Users) -> Option<Look> {
                 _ => look.there = Some(name.clone()),
             },
             Err(error) => {
+                // Log reference: logins/session-check | Castor cannot tell which users have been removed | Check that the directory
+                // responds, and that `bind_dn` can read the users
                 tracing::warn!(directory = directory.name(), %error, "a session was not checked, because the \
                     directory did not answer");
                 failures += 1;
@@ -249,6 +251,7 @@ async fn end(admin: &Admin, directory: &str, people: BTreeSet<String>) {
             sessions = done.sessions.len(),
             "sessions ended, because the directory has disabled or removed their users"
         ),
+        // Log reference: tickets/session-end
         Err(_) => tracing::warn!(
             directory,
             "sessions could not be ended; Castor will try again"

@@ -75,6 +75,8 @@ fn says(missing: &Missing) -> String {
         PEOPLE => "they cannot log in, and their sessions continue",
         _ => "the last good ones stay in force",
     };
+    // Log reference: files/missing | The file or folder is truncated, empty or not mounted | Repair it. If the removal was intended, run
+    // `castor config confirm`
     format!("{missing} of {of} {what} are missing from {place} at once: {meanwhile}; {REMEDY}")
 }
 

@@ -228,6 +228,7 @@ impl App {
                 tokio::select! {
                     () = self.stop() => Ok(()),
                     () = signals.stop() => {
+                        // Log reference: listeners/signal | The node received SIGTERM twice | None
                         tracing::warn!("second signal: stopping at once");
                         Ok(())
                     }
@@ -257,12 +258,14 @@ impl App {
             false => self.health.drain().leave().await,
         };
         if let Err(error) = drains {
+            // Log reference: listeners/drain
             tracing::warn!(%error, "cannot drain");
         }
         let began = clock::monotonic();
         let mut progress = self.handle.progress();
         let drained = progress.wait_for(|progress| progress.drained);
         if tokio::time::timeout(limit, drained).await.is_err() {
+            // Log reference: listeners/drain | Requests took longer than `cluster.drain_timeout` | Raise it, together with `TimeoutStopSec`
             tracing::warn!(?limit, "the drain did not finish in time");
         }
         self.tasks.iter().for_each(JoinHandle::abort);

@@ -88,6 +88,7 @@ fn configuration(reloader: &mut Reloader, loaded: &Loaded, shared: &Shared) {
     reloader.add("configuration", files, move || {
         let waiting = live.reload().map_err(|error| error.to_string())?;
         if !waiting.is_empty() {
+            // Log reference: files/restart | These settings cannot be reloaded | Restart the nodes one at a time
             tracing::warn!(
                 keys = waiting.join(", "),
                 "changed keys take effect after a restart"

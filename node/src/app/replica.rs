@@ -88,6 +88,7 @@ pub fn plan(
     let config = &checked.loaded.config;
     let wire = VersionRange::capped(config.cluster.wire_max);
     if let Some(cap) = config.cluster.wire_max.filter(|cap| *cap < wire.min) {
+        // Log reference: cluster/wire-max | The setting is left over from an upgrade | Remove it
         tracing::warn!(
             "cluster.wire_max = {cap} is read as {}, the oldest supported version; remove the key",
             wire.min

@@ -1,7 +1,7 @@
 //! Compares the reference pages with the source: a page lists everything that the program has, and nothing else.
 //!
 //! These tests only read text. The program itself writes the pages about configuration and commands. `proto/tests/tidy`
-//! checks metrics and links, and the tests of `castor-loadtest` check its options.
+//! generates the other lists and checks links, and the tests of `castor-loadtest` generate the tables of its options.
 
 #![allow(
     clippy::unwrap_used,
@@ -133,20 +133,6 @@ fn every_endpoint_for_operators_is_documented() {
     // The program refuses it in the same way as every other change of a definition, without a route of its own.
     served.insert("/registeredServices/import".to_owned());
     same("actuator", &served, &paths(section(&page, "\n## Actuator")));
-}
-
-#[test]
-fn every_action_of_the_audit_record_is_documented() {
-    let page = read("docs/reference/audit.md");
-    let source = read("node/ops/src/audit/mod.rs");
-    let (_, actions) = source.split_once("\nactions! {").unwrap();
-    let actions = actions.split("\n}").next().unwrap();
-    let recorded = owned(between(actions, " = \"", "\""));
-    same(
-        "audit.md",
-        &recorded,
-        &first_cells(section(&page, "\n## Actions")),
-    );
 }
 
 /// The first cells of the table of exit codes.

@@ -100,6 +100,8 @@ impl Templates {
     /// Renders a page. If a replaced template fails, the built-in one is used.
     pub fn render(&self, name: &str, context: &Value) -> String {
         self.render_chosen(name, context).unwrap_or_else(|error| {
+            // Log reference: files/template | A custom template failed to render, and users got the built-in page | Correct the
+            // [template](../operating/pages.md)
             tracing::error!(template = name, error = %error.0, "a replaced template failed");
             let built_in = self.built_in.get_template(name);
             built_in

@@ -1,9 +1,9 @@
 //! Documents: links lead somewhere, pages are reachable, decisions are complete, metrics are true.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use crate::layers::is_crate;
-use crate::source::{File, Hide, Repository, blank};
+use crate::metrics;
+use crate::source::{File, Repository};
 
 fn pages(repository: &Repository) -> Vec<&File> {
     repository.files(|f| f.path.ends_with(".md"))
@@ -137,45 +137,10 @@ pub(crate) fn decisions(repository: &Repository) -> Vec<String> {
     findings
 }
 
-const METRICS_PAGE: &str = "docs/reference/metrics.md";
-
-pub(crate) fn metrics(repository: &Repository) -> Vec<String> {
-    let mut in_code: BTreeMap<String, String> = BTreeMap::new();
-    for file in repository.rust() {
-        let exposes = file.path.starts_with("node/") || file.path.starts_with("replication/src");
-        if exposes && file.is_production() {
-            let code = blank(file.production_text(), Hide::Comments);
-            for name in metric_names(&code, '"') {
-                in_code.entry(name).or_insert_with(|| file.path.clone());
-            }
-        }
-    }
-    let Some(page) = repository.get(METRICS_PAGE) else {
-        let name = |(name, path)| format!("{path}: {name} is not documented: no {METRICS_PAGE}");
-        return in_code.into_iter().map(name).collect();
-    };
-    let documented: BTreeSet<String> = metric_names(&page.text, '`').into_iter().collect();
-    assert!(!documented.is_empty(), "{METRICS_PAGE} names no metric");
-    let mut findings = Vec::new();
-    for (name, path) in &in_code {
-        if !documented.contains(name) {
-            findings.push(format!("{path}: {name} is not in {METRICS_PAGE}"));
-        }
-    }
-    for name in documented
-        .iter()
-        .filter(|name| !in_code.contains_key(*name))
-    {
-        findings.push(format!("{METRICS_PAGE}: {name} is in no code"));
-    }
-    findings
-}
-
-/// Metrics in the rules and the dashboard that the reference lacks, and runbooks that no heading makes.
+/// Metrics in the rules and the dashboard that the program lacks, and runbooks that no heading makes.
 pub(crate) fn monitoring(repository: &Repository) -> Vec<String> {
-    let reference = repository.get(METRICS_PAGE).map(|page| &*page.text);
-    let documented = metric_names(reference.unwrap_or_default(), '`');
-    let is_known = |name: &str| documented.iter().any(|known| known == name);
+    let declared = metrics::declared(repository);
+    let is_known = |name: &str| declared.contains_key(name);
     let files = repository.files(|f| f.path.starts_with("monitoring/"));
     let mut findings = Vec::new();
     let mut seen = 0;
@@ -185,7 +150,7 @@ pub(crate) fn monitoring(repository: &Repository) -> Vec<String> {
             let of_histogram = ["_bucket", "_count", "_sum"].iter();
             let mut family = of_histogram.filter_map(|end| name.strip_suffix(end));
             if !is_known(name) && !family.any(is_known) {
-                findings.push(format!("{}: {name} is not in {METRICS_PAGE}", file.path));
+                findings.push(format!("{}: there is no metric {name}", file.path));
             }
         }
     }
@@ -212,23 +177,6 @@ fn queried(text: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| word.starts_with("castor_") && !word.contains(':'))
 }
 
-/// The metric names that follow a quote.
-fn metric_names(text: &str, quote: char) -> Vec<String> {
-    let opening = format!("{quote}castor_");
-    let mut found = Vec::new();
-    for piece in text.split(&opening).skip(1) {
-        let end = piece.find(|c: char| !c.is_ascii_lowercase() && !c.is_ascii_digit() && c != '_');
-        let end = end.unwrap_or(piece.len());
-        let name = format!("castor_{}", &piece[..end]);
-        // A name ends at the closing quote or at its labels; a path or a filter goes on otherwise.
-        let whole = piece[end..].starts_with(quote) || piece[end..].starts_with('{');
-        if whole && !is_crate(&name) {
-            found.push(name);
-        }
-    }
-    found
-}
-
 #[test]
 fn links_headings_and_metrics_are_read_as_meant() {
     let text = "see [a](b.md#c-d) `[x](y)`\n```\n[z](w)\n```\n[e](https://example.org)\n";
@@ -243,9 +191,4 @@ fn links_headings_and_metrics_are_read_as_meant() {
     );
     let query = "sum(rate(castor_a_total[5m])) / job:castor_b:rate5m";
     assert_eq!(queried(query).collect::<Vec<_>>(), ["castor_a_total"]);
-    let code = "\"castor_ready\" \"castor_node=debug\" \"castor_node\" \"castor_lag_seconds\"";
-    assert_eq!(
-        metric_names(code, '"'),
-        ["castor_ready", "castor_lag_seconds"]
-    );
 }

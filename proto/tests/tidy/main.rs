@@ -1,8 +1,9 @@
 //! Keeps the whole repository in order: lengths, headers, modules, layers, links, names.
 //!
 //! Promises: every rule of docs/style.md that a machine can judge is judged here, a finding names
-//! file and line, and no check passes because it found nothing to look at. Reads files only; needs
-//! no network and no other program. Does not judge what clippy and rustfmt already do.
+//! file and line, and no check passes because it found nothing to look at. Writes only generated lists,
+//! with `CASTOR_BLESS=1`; needs no network and no other program.
+//! Does not judge what clippy and rustfmt already do.
 
 #![allow(
     clippy::expect_used,
@@ -12,8 +13,10 @@
 
 mod circles;
 mod docs;
+mod generated;
 mod layers;
 mod lengths;
+mod metrics;
 mod modules;
 mod rooms;
 mod source;
@@ -98,7 +101,7 @@ fn decisions_say_what_was_rejected() {
 }
 
 #[test]
-fn metrics_of_the_code_and_of_the_reference_are_the_same() {
+fn generated_lists_of_the_reference_are_current() {
     let repository = Repository::open();
-    judge("metrics", &docs::metrics(&repository));
+    judge("generated lists", &generated::check(&repository));
 }

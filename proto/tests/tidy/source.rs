@@ -3,6 +3,7 @@
 //! Promises: line numbers survive blanking. Does not parse Rust; it knows only what hides a brace.
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// One text file of the repository.
@@ -73,6 +74,10 @@ impl Repository {
         self.files.iter().find(|f| f.path == path)
     }
 
+    pub(crate) fn write(&self, path: &str, text: &str) {
+        fs::write(self.root.join(path), text).expect("a writable file");
+    }
+
     /// Whether a file or folder of any kind is there.
     pub(crate) fn exists(&self, path: &str) -> bool {
         self.root.join(path).exists()
@@ -140,6 +145,23 @@ pub(crate) fn blank(source: &str, hide: Hide) -> String {
         at = end;
     }
     String::from_utf8(out).expect("whole characters are blanked or kept")
+}
+
+/// The ordinary string literals of the source: the place of each, and its text with continued lines joined.
+pub(crate) fn literals(source: &str) -> impl Iterator<Item = (Range<usize>, String)> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        while at < source.len() {
+            let start = at;
+            at = token(source.as_bytes(), start, Hide::Comments).0;
+            if source.as_bytes()[start] == b'"' {
+                let lines = source[start + 1..at - 1].split("\\\n");
+                let text: String = lines.map(str::trim_start).collect();
+                return Some((start..at, text.replace("\\\"", "\"")));
+            }
+        }
+        None
+    })
 }
 
 /// The end of the token that starts at `at`, and whether it is to be hidden.

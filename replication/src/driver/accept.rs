@@ -65,6 +65,7 @@ pub(super) async fn accept_loop(shared: Arc<Shared>) {
                     if is_tls_failure(&error) {
                         shared.metrics.rejected("tls");
                         if shared.worth_logging("tls") {
+                            // Log reference: cluster/refused
                             tracing::warn!(%error, "caller refused in the TLS handshake");
                         }
                     }
@@ -143,6 +144,7 @@ fn note_refusal(shared: &Shared, connection: &Connection, hello: &Hello, refusal
             .to_string(),
             refusal => refusal.to_string(),
         };
+        // Log reference: cluster/refused
         tracing::warn!(node, %from, reason, "hello refused");
     }
 }

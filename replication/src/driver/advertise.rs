@@ -58,6 +58,7 @@ pub(super) fn show_to(shared: &Shared, peer: SocketAddr, reached_at: Option<IpAd
     };
     let found = found.map(|ip| SocketAddr::new(ip.to_canonical(), before.port()));
     if let Some(now) = found.filter(|now| range(now.ip()) >= needed) {
+        // Log reference: clock/loopback | The host resolves its own name to a loopback address | None
         tracing::warn!(
             %before, %now,
             "cluster.advertise leads other hosts to themselves: they are told the address that leads to them"

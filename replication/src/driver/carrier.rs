@@ -69,6 +69,7 @@ impl Socket for Carrier {
         let bytes = message.serialize_to_vec();
         let fits = bytes.len() <= GOSSIP_MAX;
         if !fits && self.shared.worth_logging("gossip_too_large") {
+            // Log reference: cluster/oversize
             tracing::error!(%to, bytes = bytes.len(), "a gossip message too large to send was dropped");
         }
         if !fits || queue.try_send(bytes).is_err() {

@@ -231,6 +231,8 @@ impl Caller {
 
     fn complain(&mut self, problem: String) {
         if self.complaint.as_ref() != Some(&problem) {
+            // Log reference: cluster/refused | Two nodes do not accept each other | Look up [the problem](#cluster-connection-errors). If
+            // unknown hosts can reach the port, block them
             tracing::warn!(address = %self.address, problem, "no link to peer");
             self.complaint = Some(problem);
         }

@@ -302,6 +302,8 @@ impl<T: Transport> EventLoop<'_, T> {
         self.inbox.progress.send_if_modified(|progress| {
             let first = progress.fatal.is_none();
             if first {
+                // Log reference: cluster/stopped | The node stops. The field `why` or `error` has the reason | See
+                // [exit code 1](#exit-code-1)
                 tracing::error!(why, "replication cannot go on");
                 progress.fatal = Some(why);
             }
@@ -453,6 +455,7 @@ impl<T: Transport> EventLoop<'_, T> {
             Event::DeliverLogout { entry } => {
                 if self.inbox.duties.try_send(*entry).is_err() {
                     self.inbox.metrics.duty_dropped();
+                    // Log reference: tickets/slo-queue
                     tracing::warn!("applications of a session are not told: too many wait already");
                 }
             }

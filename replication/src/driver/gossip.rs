@@ -51,6 +51,7 @@ pub(super) async fn run(
         }
         if let Err(why) = ended.and_then(|ended| ended) {
             let pause = pauses.after(began);
+            // Log reference: cluster/fault
             tracing::error!(why, ?pause, "gossip has ended and starts again");
             shared.metrics.restarted("gossip");
             tokio::time::sleep(pause).await;

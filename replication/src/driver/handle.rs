@@ -627,6 +627,7 @@ impl Handle {
 
 fn unexpected(reply: &Reply) -> RequestError {
     let kind = std::mem::discriminant(reply);
+    // Log reference: cluster/oversize
     tracing::error!(?kind, "the answer to another question");
     RequestError::Unexpected
 }

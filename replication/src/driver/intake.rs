@@ -183,6 +183,8 @@ impl Intake {
         self.shared.metrics.rejected(reason);
         let node = &self.peer.member.node;
         if self.shared.worth_logging(reason) {
+            // Log reference: cluster/protocol | The peer runs another release, or there is a bug | Compare the releases in `castor status`,
+            // and report the bug
             tracing::warn!(%node, reason, "link closed: the peer does not keep to the protocol");
         }
         self.connection.close(CODE_PROTOCOL, reason.as_bytes());

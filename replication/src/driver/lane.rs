@@ -183,6 +183,7 @@ impl InLane {
                 Err(reason) => {
                     lane.shared.metrics.rejected(reason);
                     if lane.shared.worth_logging(reason) {
+                        // Log reference: cluster/protocol
                         tracing::warn!(peer = %lane.peer.node, reason, "batch refused");
                     }
                     violations += u32::from(!HONEST.contains(&reason));

@@ -101,6 +101,8 @@ async fn follow(
             .registry()
             .link_up(&member, up.peer.advertise, outgoing);
         if !known || !listen(shared, &up) {
+            // Log reference: cluster/too-many-nodes | The cluster has seen too many node names | Remove retired nodes with
+            // `castor members remove`
             tracing::error!(node = %member.node, "more nodes than a cluster may have");
             up.connection.close(CODE_PROTOCOL, b"too many nodes");
             break;
@@ -229,6 +231,8 @@ async fn serve(
         match renewed {
             Some(ended) => return ended,
             // The old link still works; the next change or break leads to another attempt.
+            // Log reference: cluster/renewal | The node could not reach a peer with its new certificate | The node retries by itself. Check
+            // that peer
             None => tracing::warn!(%node, "the link could not be renewed"),
         }
     }

@@ -30,50 +30,50 @@ impl LinkMetrics {
         };
         let rejected = counter(
             "castor_replication_rejected_total",
-            "What came in on the peer port and was refused, by reason; changes nothing else.",
+            "Messages rejected at the peer port, by reason.",
             &["reason"],
         )?;
         let bytes = counter(
             "castor_replication_bytes_total",
-            "Bytes of sealed batches exchanged with a peer, by direction sent or received.",
+            "Bytes in the encrypted batches.",
             &["peer", "direction"],
         )?;
         let batches = counter(
             "castor_replication_batches_total",
-            "Sealed batches exchanged with a peer, by direction sent or received.",
+            "Encrypted batches, which grow under load.",
             &["peer", "direction"],
         )?;
         let queue_full = counter(
             "castor_replication_queue_full_total",
-            "Messages not sent because the queue of a lane to a peer was full; repaired later.",
+            "Messages dropped by a full queue; anti-entropy repairs this.",
             &["peer", "lane"],
         )?;
         let oversize = counter(
             "castor_replication_oversize_total",
-            "Messages never sent because they exceed what one batch may carry. Must stay 0.",
+            "Messages too large to send. Must stay 0.",
             &["peer", "lane"],
         )?;
         let restarts = counter(
             "castor_replication_restarts_total",
-            "How often a part of replication, gossip or engine, ended by a fault and was started again. Must stay 0.",
+            "Restarts of `gossip` or `engine` after a fault. Must stay 0.",
             &["part"],
         )?;
         let gossip_dropped = IntCounter::new(
             "castor_replication_gossip_dropped_total",
-            "Gossip messages dropped because a queue was full; gossip repeats itself.",
+            "Gossip messages dropped by a full queue; gossip resends them.",
         )?;
         registry.register(Box::new(gossip_dropped.clone()))?;
         let links = IntGaugeVec::new(
             Opts::new(
                 "castor_replication_links",
-                "Links that are up, by direction in or out.",
+                "Peer connections, `in` and `out`; a bidirectional one appears in both.",
             ),
             &["direction"],
         )?;
         registry.register(Box::new(links.clone()))?;
         let receive_buffer = IntGauge::new(
             "castor_replication_receive_buffer_bytes",
-            "What the kernel keeps for the peer port until it is read. Below 4194304, raise net.core.rmem_max.",
+            "Receive buffer of the peer port. Raise it if it is below 4194304.",
         )?;
         registry.register(Box::new(receive_buffer.clone()))?;
         let metrics = Self {

@@ -35,7 +35,19 @@ pub(super) fn reachability(now: &Reachability) {
     }
 }
 
+fn fenced() {
+    // Log reference: cluster/snapshot | The machine was restored from a memory snapshot | Restart the node. Do not restore such snapshots
+    tracing::error!("this process was seen with a memory older than it should be; it must exit");
+}
+
+fn decided_conflict(key: &impl std::fmt::Debug) {
+    // Log reference: cluster/divergence | Faulty memory, or a bug | Report it. [CastorDivergence](alerts.md#castordivergence) says which
+    // node to restart
+    tracing::error!(?key, "two different claims of one ticket were decided");
+}
+
 fn fenced_peer(peer: &Member, reason: &str) {
+    // Log reference: cluster/fenced | The peer runs another release or has a bug, and is ignored | Restart the peer, and report the bug
     tracing::error!(
         peer = %peer.node, incarnation = %peer.incarnation, reason,
         "this peer says what no sound node says, is ignored from now on, and was told to exit. \
@@ -56,6 +68,8 @@ fn start_blocked(why: StartBlocked) {
 /// Logs one event.
 pub(super) fn event(event: &Event) {
     match event {
+        // Log reference: cluster/pause | The machine was suspended, swapped out or starved of CPU | Give it dedicated memory and CPUs, and
+        // avoid snapshots that pause it
         Event::Paused { silence } => tracing::warn!(
             millis = silence / 1_000,
             "the process had stood still; it meets the other nodes again before it serves"
@@ -77,17 +91,15 @@ pub(super) fn event(event: &Event) {
         Event::StartBlocked(why) => start_blocked(*why),
         Event::Drained => tracing::info!("drained"),
         Event::Upgrade(told) => upgrade(*told),
-        Event::Fenced => tracing::error!(
-            "this process was seen with a memory older than it should be; it must exit"
-        ),
+        Event::Fenced => fenced(),
         Event::Removed { member, here } => removed(member, *here),
-        Event::DecidedConflict(key) => {
-            tracing::error!(?key, "two different claims of one ticket were decided");
-        }
+        Event::DecidedConflict(key) => decided_conflict(key),
         Event::DeliverLogout { entry } => {
             tracing::info!(key = ?entry.key, "sending the logout requests of a session")
         }
         Event::Partial { ticket, missing } => {
+            // Log reference: cluster/unacknowledged | A peer is dead, hung or cut off | A few lines are normal when a node stops. Otherwise
+            // check the node with a `LAG` in `castor status`
             tracing::warn!(
                 ticket = ticket.as_ref().map(tracing::field::debug),
                 missing,
@@ -96,6 +108,7 @@ pub(super) fn event(event: &Event) {
         }
         Event::ClockStep { by_ms, adopted } => step(*by_ms, *adopted),
         Event::FencedPeer { peer, violation } => fenced_peer(peer, violation.reason()),
+        // Log reference: cluster/divergence
         Event::Diverged {
             peer,
             entries,
@@ -105,6 +118,7 @@ pub(super) fn event(event: &Event) {
             "tickets differed from a peer's although nothing was lost between the two; they are \
              joined again. If it repeats, restart the node that other nodes name too, and report it"
         ),
+        // Log reference: cluster/divergence
         Event::DigestsMended { shard } => tracing::error!(
             shard,
             "the kept digests were not those of the tickets held; they are mended. If it repeats, \
@@ -127,11 +141,15 @@ pub(super) fn event(event: &Event) {
 
 fn step(by_ms: i64, adopted: bool) {
     if adopted {
+        // Log reference: clock/time-step | An operator or NTP has set the clocks of most hosts, or this node started on a host with a wrong
+        // clock | None, or check `timedatectl` and time synchronization
         tracing::warn!(
             by_ms,
             "applications are told another time than before, because most hosts show it; no ticket ends or lives longer by it"
         );
     } else {
+        // Log reference: clock/host-clock | This host's clock differs from the majority | Check `timedatectl`, and start
+        // `systemd-timesyncd` or chrony
         tracing::warn!(
             by_ms,
             "the clock of this host is wrong, or those of the others are: applications are told the time that most hosts \

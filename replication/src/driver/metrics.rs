@@ -90,7 +90,7 @@ impl Registrar<'_> {
     fn divergence(&self) -> Made<IntCounterVec> {
         self.counters(
             "castor_replication_divergence_total",
-            "Tickets that differed from the peer's and nothing explained it. Must stay 0.",
+            "Tickets that differed from the peer's for no known reason. Must stay 0.",
             &["peer"],
         )
     }
@@ -98,42 +98,46 @@ impl Registrar<'_> {
     fn duties_dropped(&self) -> Made<IntCounter> {
         self.add(IntCounter::new(
             "castor_replication_logout_duties_dropped_total",
-            "Sessions whose applications this node should have told and did not: too many waited.",
+            "Expired sessions, or sessions of a failed node, without SLO because 1,024 were \
+             queued.",
         ))
     }
 
     fn operations(&self) -> Made<IntGauge> {
         self.int_gauge(
             "castor_replication_operations",
-            "Operations that wait for peers.",
+            "Operations waiting for peers.",
         )
     }
 
     fn failures(&self) -> Made<IntGauge> {
         self.int_gauge(
             "castor_replication_failure_counters",
-            "Counters of failed sign-ins held by this node, for throttling; all nodes hold the same.",
+            "Failed-login counters; at most 100,000. Replicated.",
         )
     }
 
     fn shared_urls(&self) -> Made<IntGauge> {
         self.int_gauge(
             "castor_ticket_shared_urls",
-            "URLs of visited applications that this node keeps once for all sessions; at most 16,384.",
+            "Service URLs, without query, stored once for all sessions; at most 16,384. \
+             Replicated.",
         )
     }
 
     fn shared_url_bytes(&self) -> Made<IntGauge> {
         self.int_gauge(
             "castor_ticket_shared_url_bytes",
-            "Estimated memory of those URLs, bytes; a part of castor_ticket_store_bytes.",
+            "Estimated memory of the shared service URLs; part of `castor_ticket_store_bytes`. \
+             Replicated.",
         )
     }
 
     fn members(&self) -> Made<IntGaugeVec> {
         self.int_gauges(
             "castor_cluster_members",
-            "Members by state as this node sees them, itself included.",
+            "Members including this node: `ready`, `bootstrapping`, `draining`, `dead` or \
+             `unknown`.",
             "state",
         )
     }
@@ -141,7 +145,8 @@ impl Registrar<'_> {
     fn upgrade(&self) -> Made<IntGaugeVec> {
         self.int_gauges(
             "castor_cluster_upgrade_state",
-            "1 for the state of the cluster's upgrade (none, open, finished), 0 for the others.",
+            "1 for the current upgrade state: `none` (never had an older release), `open` \
+             (rollback is possible) or `finished` (by `castor upgrade finish`). Replicated.",
             "state",
         )
     }
@@ -149,7 +154,8 @@ impl Registrar<'_> {
     fn tickets_limit(&self) -> Made<IntGaugeVec> {
         self.int_gauges(
             "castor_tickets_limit",
-            "Largest number of tickets of a kind: tickets.max_sessions.",
+            "The setting `tickets.max_sessions`, which limits `tgt` and `pgt` separately. \
+             Replicated.",
             "kind",
         )
     }
@@ -199,87 +205,88 @@ type PlainCounter = (&'static str, &'static str, Read);
 const PLAIN: [PlainCounter; 17] = [
     (
         "castor_claim_fallback_total",
-        "Claims that needed a ballot after the issuer's own.",
+        "Claims that needed a second round because the issuer did not decide.",
         |s| s.claim_fallback.load(Relaxed),
     ),
     (
         "castor_claim_decided_conflict_total",
-        "Tickets for which two different claims were decided. Must stay 0.",
+        "Tickets with conflicting decisions. Must stay 0.",
         |s| s.decided_conflict.load(Relaxed),
     ),
     (
         "castor_view_degraded_total",
-        "Single-use tickets issued again with a smaller view.",
+        "Single-use tickets reissued with fewer replicas.",
         |s| s.view_degraded.load(Relaxed),
     ),
     (
         "castor_logout_partial_total",
-        "Logouts answered before every owed peer acknowledged.",
+        "Logouts not confirmed by all connected nodes before the response, plus every logout \
+         while a member is dead or a seed is silent.",
         |s| s.logout_partial.load(Relaxed),
     ),
     (
         "castor_session_partial_total",
-        "Sessions answered before every owed peer acknowledged.",
+        "New sessions not confirmed by all connected nodes before the response.",
         |s| s.create_partial.load(Relaxed),
     ),
     (
         "castor_bootstrap_tickets_total",
-        "Entries received while filling.",
+        "Entries received in the initial sync.",
         |s| s.bootstrap_entries.load(Relaxed),
     ),
     (
         "castor_replication_refused_entries_total",
-        "Entries not taken in because they had ended or were malformed.",
+        "Entries rejected as ended or malformed.",
         |s| s.refused_entries.load(Relaxed),
     ),
     (
         "castor_replication_peers_fenced_total",
-        "Peers ignored and told to exit, because they went backwards or went on lying.",
+        "Peers fenced (ignored and told to exit) for inconsistent data.",
         |s| s.peers_fenced.load(Relaxed),
     ),
     (
         "castor_replication_rounds_total",
-        "Digest rounds with a peer that were finished.",
+        "Completed digest rounds, about one a second.",
         |s| s.rounds.load(Relaxed),
     ),
     (
         "castor_replication_digests_mended_total",
-        "Shards whose kept digests were not those of the tickets held. Must stay 0.",
+        "Wrong digests of this node's tickets. Must stay 0.",
         |s| s.digests_mended.load(Relaxed),
     ),
     (
         "castor_replication_ring_overruns_total",
-        "Streams that had to be repaired because the ring had dropped deltas.",
+        "Streams that needed repair because old deltas had been dropped.",
         |s| s.ring_overrun.load(Relaxed),
     ),
     (
         "castor_replication_repaired_entries_total",
-        "Entries taken in by repair.",
+        "Entries received by repair.",
         |s| s.repaired.load(Relaxed),
     ),
     (
         "castor_ticket_services_dropped_total",
-        "Visited applications forgotten because a session was full.",
+        "Visited services evicted from a full session.",
         |s| s.services_dropped.load(Relaxed),
     ),
     (
         "castor_replication_failure_counters_evicted_total",
-        "Counters of failed sign-ins that newer ones took the place of, because there were too many.",
+        "Failed-login counters evicted at their limit.",
         |s| s.failures_evicted.load(Relaxed),
     ),
     (
         "castor_node_pauses_total",
-        "Times that the process had stood still for 1.5 s or longer.",
+        "Process stalls of 1.5 s or more.",
         |s| s.pauses.load(Relaxed),
     ),
     (
         "castor_cluster_clock_steps_ignored_total",
-        "Times that the clock of this host differed from most others' for ten seconds.",
+        "Times that this host's clock disagreed with the majority for ten seconds.",
         |s| s.clock_steps_ignored.load(Relaxed),
     ),
     (
         "castor_replication_busy_total",
-        "Requests refused because too many were under way.",
+        "Requests rejected because too many were in progress.",
         |s| s.busy.load(Relaxed),
     ),
 ];
@@ -295,33 +302,33 @@ impl Metrics {
             plain: add.plain()?,
             lag: add.gauges(
                 "castor_replication_lag_seconds",
-                "Age of the oldest local delta that the peer has not acknowledged; 0 for none.",
+                "Age of the oldest unacknowledged delta; 0 if none.",
                 "peer",
             )?,
             backlog: add.int_gauges(
                 "castor_replication_backlog_deltas",
-                "Local deltas that the peer has not acknowledged.",
+                "Unacknowledged deltas.",
                 "peer",
             )?,
             ack_duration: add.histograms(
                 "castor_replication_ack_duration_seconds",
-                "Time from a delta to its acknowledgement by the peer.",
+                "Time from a change to its acknowledgement.",
             )?,
             deltas: add.counters(
                 "castor_replication_deltas_total",
-                "Deltas exchanged with the peer, repetitions included.",
+                "Deltas `sent` or `received`, including retransmissions.",
                 &["peer", "direction"],
             )?,
             repairs: add.counters(
                 "castor_replication_repairs_total",
-                "Comparisons with the peer that found and mended a difference.",
+                "Rounds that repaired a difference.",
                 &["peer"],
             )?,
             divergence: add.divergence()?,
             duties_dropped: add.duties_dropped()?,
             clock_offset: add.gauges(
                 "castor_cluster_clock_offset_seconds",
-                "The clock of the peer's host minus that of this one.",
+                "The peer's host clock minus this host's.",
                 "peer",
             )?,
             members: add.members()?,
@@ -329,27 +336,25 @@ impl Metrics {
             tickets_limit: add.tickets_limit()?,
             tickets: add.int_gauges(
                 "castor_tickets",
-                "Live tickets held by this node; every session is on every node.",
+                "Live tickets. A PGT is included until it expires, even after its session ends. \
+                 Replicated.",
                 "kind",
             )?,
             store_bytes: add.int_gauge(
                 "castor_ticket_store_bytes",
-                "Estimated memory of all tickets held by this node.",
+                "Estimated memory of the ticket registry. Replicated.",
             )?,
             shared_urls: add.shared_urls()?,
             shared_url_bytes: add.shared_url_bytes()?,
             claims: add.counters(
                 "castor_claims_total",
-                "Claims of single-use tickets made on this node.",
+                "Claims: attempts to consume a single-use ticket or one-time code.",
                 &["outcome"],
             )?,
-            claim_duration: add.histogram(
-                "castor_claim_duration_seconds",
-                "Time to decide a claim made on this node.",
-            )?,
+            claim_duration: add.histogram("castor_claim_duration_seconds", "Claim duration.")?,
             bootstrap_duration: add.gauge(
                 "castor_bootstrap_duration_seconds",
-                "How long filling took, or has taken so far.",
+                "Duration of the initial sync, so far or in total.",
             )?,
             operations: add.operations()?,
             failures: add.failures()?,

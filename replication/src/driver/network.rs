@@ -302,6 +302,7 @@ impl Transport for Network {
     fn refused(&mut self, from: &Member, reason: &'static str) {
         self.shared.metrics.rejected(reason);
         if self.shared.worth_logging(reason) {
+            // Log reference: cluster/protocol
             tracing::warn!(peer = %from.node, reason, "refused what no sound node says");
         }
     }

@@ -60,36 +60,40 @@ impl ReachMetrics {
         let gauges = |name, help, labels: &[&str]| {
             register(registry, IntGaugeVec::new(Opts::new(name, help), labels))
         };
-        let help = "Always 1; the label is the name of this node.";
-        let info = gauges("castor_node_info", help, &["name"])?;
+        let info = gauges(
+            "castor_node_info",
+            "Always 1; the label is the node name.",
+            &["name"],
+        )?;
         info.with_label_values(&[node]).set(1);
         Ok(Self {
             peers: Changing::new(gauges(
                 "castor_cluster_peer_reachable",
-                "1 if this node has heard the peer on its own link in the last 1.5 s.",
+                "1 if the peer was heard on its direct link in the last 1.5 s.",
                 &["peer"],
             )?),
             seeds: Changing::new(gauges(
                 "castor_cluster_seed_unreachable",
-                "1 for each seed that has never answered this node, or not for a long time.",
+                "1 for a seed without a response since startup, or for half of \
+                 `cluster.forget_after`; `reason` is `silent`, `unresolved` or `refused`.",
                 &["seed", "reason"],
             )?),
             connectivity: gauges(
                 "castor_cluster_connectivity",
-                "1 for how much of the cluster this node reaches (complete, majority, minority, isolated).",
+                "1 for the current state: `complete`, `majority`, `minority` or `isolated`.",
                 &["state"],
             )?,
             primary: gauge(
                 "castor_cluster_primary",
-                "1 if the reverse proxy should prefer this node, 0 if it is the last resort.",
+                "1 if the reverse proxy should prefer this node, 0 if it is a last resort.",
             )?,
             quorum: gauge(
                 "castor_factor_quorum",
-                "1 if this node reaches the MFA quorum, 0 if not, -1 without voters.",
+                "1 if the node reaches the MFA quorum, 0 if not, -1 without voters.",
             )?,
             store_limit: gauge(
                 "castor_ticket_store_limit_bytes",
-                "The value of castor_ticket_store_bytes at which logins are refused.",
+                "Size of the ticket registry at which logins are refused.",
             )?,
         })
     }

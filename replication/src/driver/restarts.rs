@@ -23,6 +23,7 @@ impl Restarts {
         let (_, starts) = self.0.entry(node.clone()).or_insert((now, 0));
         *starts += 1;
         if *starts == OFTEN {
+            // Log reference: cluster/restart-loop | A node is in a restart loop | Read that node's log
             tracing::warn!(
                 %node, starts = OFTEN, minutes = WITHIN.as_secs() / 60,
                 "this node starts again and again: its own log says why"

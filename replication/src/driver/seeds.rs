@@ -158,6 +158,8 @@ impl Name {
                 self.complaint = None;
             }
             Err(why) if self.complaint.as_ref() != Some(&why) => {
+                // Log reference: cluster/name-lookup | A name in `cluster.seeds` or `cluster.advertise` does not resolve | Correct the name
+                // or DNS
                 tracing::warn!(
                     name = self.text,
                     why,

@@ -189,6 +189,7 @@ impl Shared {
         let lane = lane_name(lane);
         self.metrics.oversize(to.node.as_str(), lane).inc();
         if self.worth_logging("too_large_to_send") {
+            // Log reference: cluster/oversize | A bug | Report it
             tracing::error!(peer = %to.node, lane, bytes, "a message too large to send was dropped");
         }
     }

@@ -327,6 +327,7 @@ impl Replica {
             let why = match end {
                 End::Wanted => return,
                 End::Outlasted => {
+                    // Log reference: clock/ticket-time | The node was alone when it started | None. It adopts the ticket time of the others
                     tracing::warn!(
                         "the tickets of most other nodes have another time: this one goes on with theirs, as soon as it is \
                          filled again. The tickets are kept"
@@ -337,6 +338,7 @@ impl Replica {
             };
             pause = pauses.after(began + pause);
             if let Some(why) = why {
+                // Log reference: cluster/fault | A bug. Sessions are preserved | Report it
                 tracing::error!(
                     why,
                     ?pause,
@@ -346,6 +348,7 @@ impl Replica {
             }
             self.metrics.no_links();
             if let Err(error) = self.begin_anew() {
+                // Log reference: cluster/stopped
                 tracing::error!(%error, "replication cannot start again");
                 return;
             }

@@ -48,6 +48,7 @@ impl Surroundings {
 fn advice(bytes: usize) -> Option<String> {
     (1..SOCKET_BUFFER).contains(&bytes).then(|| {
         format!(
+            // Log reference: cluster/receive-buffer | `net.core.rmem_max` is too small | Run the command in the message
             "the receive buffer of the cluster port has {bytes} bytes instead of {SOCKET_BUFFER}, so bursts between \
              nodes may be lost and sent again: run `sysctl -w net.core.rmem_max={SOCKET_BUFFER}`, put \
              net.core.rmem_max={SOCKET_BUFFER} into a file in /etc/sysctl.d, and restart this node"

@@ -73,7 +73,7 @@ pub(super) async fn measure(
 
 /// A row for each death, after its number of nodes.
 pub(super) fn table(deaths: &[(usize, &Death)]) -> Table {
-    Table::of("The death of a node", deaths, |(nodes, death)| {
+    Table::of("Failure of a node", deaths, |(nodes, death)| {
         [
             ("nodes", Cell::from(*nodes)),
             ("before: done/s", round(death.before.rate(), 1).into()),

@@ -43,37 +43,37 @@ const MIB: f64 = 1024.0 * 1024.0;
 /// What to do.
 #[derive(Debug, Args)]
 pub struct Settings {
-    /// The castor program, which starts the clusters
+    /// Binary for castor demo
     #[arg(long, value_name = "FILE", default_value = "target/release/castor")]
     pub castor: PathBuf,
-    /// Numbers of nodes, one cluster after the other
+    /// Cluster sizes, each at most 30
     #[arg(long, value_name = "N,N", value_delimiter = ',', default_value = "1,3,5,9", value_parser = value_parser!(u8).range(1..=NODES_MAX).map(usize::from))]
     pub nodes: Vec<usize>,
-    /// Tickets per second, the same for all sizes
-    #[arg(long, value_name = "PER SECOND", default_value_t = 300.0)]
+    /// Pairs per second, for every size
+    #[arg(long, value_name = "N", default_value_t = 300.0)]
     pub rate: f64,
-    /// Tickets per second for each node, instead of --rate
-    #[arg(long, value_name = "PER SECOND")]
+    /// Pairs per second and node, instead of --rate
+    #[arg(long, value_name = "N")]
     pub rate_per_node: Option<f64>,
-    /// Also measures sign-ins, this many per second for each node
-    #[arg(long, value_name = "PER SECOND")]
+    /// Also measure logins, at this rate per second and node
+    #[arg(long, value_name = "N")]
     pub sign_ins_per_node: Option<f64>,
-    /// Gives each node a network namespace of its own; needs root
+    /// Use one network namespace per node; needs root
     #[arg(long, conflicts_with = "folder")]
     pub namespaces: bool,
-    /// At the end makes this many sessions, and measures what the death of a node costs the others at --rate
+    /// With --namespaces: finally create N sessions and kill a node at --rate
     #[arg(long, value_name = "N", requires = "namespaces", value_parser = value_parser!(u64).range(1..=5_000_000))]
     pub sessions: Option<u64>,
     /// Number of connections, each with one request at a time
-    #[arg(long, default_value = "32", value_parser = value_parser!(u16).range(1..=4096).map(usize::from))]
+    #[arg(long, value_name = "N", default_value = "32", value_parser = value_parser!(u16).range(1..=4096).map(usize::from))]
     pub connections: usize,
-    /// Seconds of each measurement
+    /// Duration of each measurement
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds(1..=3600))]
     pub time: Duration,
     /// Number of rounds over all sizes
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
     pub rounds: u32,
-    /// Folder in which the clusters get a temporary folder of their own
+    /// Parent of the temporary directory
     #[arg(long, value_name = "DIR", default_value = "castor-growth")]
     pub folder: PathBuf,
 }
@@ -327,7 +327,7 @@ fn describe(run: &mut Run, settings: &Settings, sizes: &[Size]) {
         if rate < DONE * due {
             let nodes = size.nodes;
             run.short(format!(
-                "{nodes} nodes: {rate:.1}/s of {due}/s that were due were done"
+                "{nodes} nodes: completed {rate:.1}/s of the scheduled {due}/s"
             ));
         }
     }
@@ -376,7 +376,7 @@ fn figures(run: &mut Run, settings: &Settings, sizes: &[Size]) {
 
 fn plots(run: &mut Run, settings: &Settings, sizes: &[Size]) {
     let mut time = Plot::new(
-        "Processor time of all nodes for a ticket and its validation",
+        "CPU time of all nodes for a ticket and its validation",
         "nodes",
         "µs",
     );
@@ -433,7 +433,7 @@ fn table(settings: &Settings, sizes: &[Size]) -> Table {
             ("bytes a ticket", round(size.cost.2, 0).into()),
             ("validation p99, ms", round(p99, 2).into()),
             ("at most: tickets/s", round(size.most.rate(), 0).into()),
-            ("idle: processors", round(size.idle.0, 4).into()),
+            ("idle: CPUs", round(size.idle.0, 4).into()),
             ("idle: bytes/s", round(size.idle.1, 0).into()),
             ("idle: MiB a node", round(size.resident, 1).into()),
         ]

@@ -38,15 +38,15 @@ use worker::Worker;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Operation {
-    /// A service ticket for a signed-in person
+    /// A service ticket for a logged-in user
     Issue,
-    /// A validation; its ticket was issued before, outside the measurement
+    /// The validation of a ticket that was issued beforehand
     Validate,
     /// A ticket and its validation: two requests
     Pair,
-    /// The login form and the right password: two requests
+    /// The login form and the correct password: two requests
     Login,
-    /// A sign-out; its session began before, outside the measurement
+    /// The logout of a session that was created beforehand
     Logout,
 }
 
@@ -80,13 +80,13 @@ impl Operation {
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Effort {
     /// Number of connections, each with one request at a time
-    #[arg(long, default_value = "64", value_parser = value_parser!(u16).range(1..=4096).map(usize::from))]
+    #[arg(long, value_name = "N", default_value = "64", value_parser = value_parser!(u16).range(1..=4096).map(usize::from))]
     pub connections: usize,
-    /// Seconds of each measurement
+    /// Duration of each measurement
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds(1..=3600))]
     pub time: Duration,
-    /// Try every Nth used ticket again, which must fail; 0 for none
-    #[arg(long, default_value_t = 100)]
+    /// Replay every Nth ticket, which must fail; 0 disables
+    #[arg(long, value_name = "N", default_value_t = 100)]
     pub replay_every: u64,
 }
 

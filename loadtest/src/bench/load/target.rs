@@ -58,7 +58,7 @@ impl Way {
     /// In words, for people.
     pub fn description(self) -> &'static str {
         match self {
-            Self::Front => "through the front",
+            Self::Front => "through the reverse proxy",
             Self::Nodes => "straight at the nodes",
         }
     }

@@ -53,22 +53,22 @@ const OF_BARE: f64 = 0.5;
 /// What to do.
 #[derive(Debug, Args)]
 pub struct Settings {
-    /// The castor program, which starts the cluster
+    /// Binary for castor demo
     #[arg(long, value_name = "FILE", default_value = "target/release/castor")]
     pub castor: PathBuf,
-    /// Validations or exchanges in a turn
-    #[arg(long, default_value_t = 600, value_parser = value_parser!(u64).range(1..=1_000))]
+    /// Validations or code exchanges per round
+    #[arg(long, value_name = "N", default_value_t = 600, value_parser = value_parser!(u64).range(1..=1_000))]
     pub count: u64,
-    /// Validations or exchanges that are under way at the same time
-    #[arg(long, default_value_t = 32, value_parser = value_parser!(u16).range(1..=256))]
+    /// Concurrent requests
+    #[arg(long, value_name = "N", default_value_t = 32, value_parser = value_parser!(u16).range(1..=256))]
     pub connections: u16,
-    /// Turns of each kind
-    #[arg(long, default_value_t = 10, value_parser = value_parser!(u64).range(1..=1_000))]
+    /// Rounds of each kind
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u64).range(1..=1_000))]
     pub turns: u64,
-    /// Codes that all nodes get at the same moment
-    #[arg(long, default_value_t = 1_000)]
+    /// Authorization codes that are sent to all nodes at once
+    #[arg(long, value_name = "N", default_value_t = 1_000)]
     pub races: u64,
-    /// Folder in which the cluster gets a temporary folder of its own
+    /// Parent of the temporary directory
     #[arg(long, value_name = "DIR", default_value = "castor-tokens")]
     pub folder: PathBuf,
 }
@@ -115,7 +115,7 @@ pub async fn run(
         let mut bench = Bench {
             lab: &lab,
             nodes: Group::new("nodes", lab.cluster.nodes.iter().map(|node| node.pid)),
-            person: people.into_iter().next().context("nobody signed in")?,
+            person: people.into_iter().next().context("no user logged in")?,
             tally: Tally::default(),
             count: settings.count,
             connections: settings.connections.into(),
@@ -163,7 +163,7 @@ async fn register(castor: &Path, folder: &Path, lab: &Lab) -> anyhow::Result<()>
         let url = format!("{}/oidc/.well-known/openid-configuration", node.url);
         while !(lab.client.page(&url).await).is_some_and(|page| page.text().contains("ES256")) {
             if clock::monotonic() > deadline {
-                bail!("{} has no key that signs", node.name);
+                bail!("{} has no signing key", node.name);
             }
             clock::pause(Duration::from_millis(50)).await;
         }
@@ -331,7 +331,7 @@ impl Bench<'_> {
             } else {
                 (self.tally).mistake(Mistake::ValidatedTwice, || {
                     format!(
-                        "{} times tokens for one code, or tokens that go on",
+                        "{} times one code yielded tokens twice, or its tokens were not revoked",
                         winners.len()
                     )
                 });

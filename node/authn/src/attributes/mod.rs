@@ -327,6 +327,8 @@ impl Sources {
                 }
                 Ok(_) => {}
                 Err(error) if source.is_optional => {
+                    // Log reference: logins/attribute-source | An attribute source does not respond | See
+                    // [Attributes](../operating/users.md#troubleshooting-attribute-sources)
                     tracing::warn!(
                         source = source.name,
                         error,
@@ -335,6 +337,7 @@ impl Sources {
                     missing.push(source.describe_incomplete(false));
                 }
                 Err(error) => {
+                    // Log reference: logins/attribute-source
                     tracing::error!(
                         source = source.name,
                         error,

@@ -477,6 +477,7 @@ fn warn_if_open_to_all(path: &Path) {
         .metadata()
         .is_ok_and(|m| m.permissions().mode() & 0o007 != 0);
     if open {
+        // Log reference: files/permissions | The file's permissions are too open | Run `chmod` as the message says
         tracing::warn!(
             path = %path.display(),
             "the users file is world-readable; set mode 0640"

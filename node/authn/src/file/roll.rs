@@ -108,6 +108,7 @@ impl Roll {
             Ok(None) => {}
             Err(error) => {
                 let place = place.display();
+                // Log reference: files/state-folder | `node.state_folder` cannot be read or written | Make it writable for the service user
                 tracing::warn!(%place, %error, "cannot read the saved list of users, so changes \
                     to the users file before this start are unknown");
             }
@@ -229,6 +230,7 @@ impl Inside {
         let folder = place.parent().map(std::fs::create_dir_all);
         let written = folder.transpose().map_err(Into::into);
         if let Err(error) = written.and_then(|_| files::write(place, text.as_bytes(), PRIVATE)) {
+            // Log reference: files/state-folder
             tracing::warn!(%error, "cannot save the list of users, so this node will not notice \
                                     changes to the users file across a restart");
         }

@@ -351,6 +351,8 @@ impl LdapAuthenticator {
                 )
             }
             None => {
+                // Log reference: logins/user-entry | `user_name`, `base` or `filter` does not match the directory | Correct the
+                // [directory settings](authentication.md#ldap-settings)
                 tracing::error!(
                     directory = self.name,
                     attribute = self.user_name,
@@ -403,6 +405,7 @@ impl Authenticator for LdapAuthenticator {
                 Ok(SignIn::Refused(refusal)) => self.refused(refusal),
                 Ok(SignIn::Nobody) => Verdict::Rejected(Rejection::UnknownUser),
                 Ok(SignIn::Several) => {
+                    // Log reference: logins/user-entry
                     tracing::error!(
                         directory = self.name,
                         "two entries match one user name, so neither user can log in: narrow base \
@@ -411,6 +414,8 @@ impl Authenticator for LdapAuthenticator {
                     Verdict::Rejected(Rejection::Ambiguous)
                 }
                 Err(error) => {
+                    // Log reference: logins/directory | A directory does not respond | See
+                    // [Directory](../operating/directory.md#troubleshooting)
                     tracing::warn!(directory = self.name, %error, "cannot check a user's credentials");
                     Verdict::Unavailable(self.says(&error))
                 }
@@ -446,6 +451,8 @@ impl Authenticator for LdapAuthenticator {
                         NewPassword::NotGood(weakness)
                     }
                     Ok(castor_ldap::NewPassword::NotHere(says)) => {
+                        // Log reference: logins/password-change | The directory refused the change, or did not respond | See
+                        // [password changes](../operating/directory.md#password-change-at-login)
                         tracing::error!(
                             directory = self.name,
                             says,
@@ -454,6 +461,7 @@ impl Authenticator for LdapAuthenticator {
                         NewPassword::NotHere
                     }
                     Err(error) => {
+                        // Log reference: logins/password-change
                         tracing::warn!(directory = self.name, %error, "a password may not have been changed");
                         NewPassword::NotNow
                     }
@@ -504,6 +512,7 @@ impl Authenticator for LdapAuthenticator {
                 })
             };
             let traced = traced.await.inspect_err(|error| {
+                // Log reference: logins/directory
                 tracing::warn!(directory = self.name, %error, "a user could not be looked up");
             });
             traced.ok()

@@ -298,6 +298,7 @@ impl Throttle {
             return;
         }
         if let Err(error) = self.0.handle.forgive(vec![key]).await {
+            // Log reference: logins/throttle
             tracing::warn!(%error, "cannot reset the count of failures after a successful login");
         }
     }
@@ -318,6 +319,8 @@ impl Attempt {
         let handle = &throttle.0.handle;
         if let Err(error) = handle.failed(keys.each().collect(), QUEUE_WAIT).await {
             throttle.0.lost.inc();
+            // Log reference: logins/throttle | The node is overloaded | Check the
+            // [rate limit metrics](authentication.md#rate-limit-metrics)
             tracing::warn!(%error, "cannot count a failed login");
         }
     }

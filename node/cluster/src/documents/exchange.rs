@@ -98,6 +98,8 @@ impl Documents {
                     Err(error) => Some(error.to_string()),
                 };
                 if let Some(why) = &why {
+                    // Log reference: documents/not-stored | The node did not store a change. The field `why` has the reason | Free some
+                    // space, or make `node.state_folder` writable for the service user
                     tracing::warn!(%from, why, "documents not stored");
                 }
                 Reply::Taken(why)

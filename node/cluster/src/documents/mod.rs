@@ -204,6 +204,8 @@ impl Stored {
         if let Some(aside) = damaged {
             let aside = aside.display();
             lines.push(format!(
+                // Log reference: documents/damaged | A disk fault | The node recovers the data from its peers. A single node needs a
+                // [restore from backup](../operating/keys.md). Check the disk, and delete the old file later
                 "the store was damaged and is now {aside}: this node copies the documents from \
                  its peers; if there are none, run castor backup restore"
             ));

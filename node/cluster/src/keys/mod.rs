@@ -327,6 +327,8 @@ impl Keeper {
         if let (Some(documents), Some(ring)) = (&self.0.documents, state.ring()) {
             let wrapped = documents.wrap_anew(&ring, is_leaving).await;
             if let Err(error) = wrapped {
+                // Log reference: documents/old-key | The disk accepts no writes, so a key cannot be removed from the key ring | Free some
+                // space, or make the disk writable
                 tracing::error!(%error, "secrets of the cluster still need an old key");
                 return Err(KeyChangeError::Secrets(error.to_string()));
             }

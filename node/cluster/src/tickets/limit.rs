@@ -49,8 +49,7 @@ impl LimitMetrics {
         let people = IntCounterVec::new(
             Opts::new(
                 "castor_tickets_user_limit_total",
-                "Sessions that this node ended, and sign-ins that it refused, because a person had reached \
-                 tickets.max_sessions_per_user; outcome is ended or refused.",
+                "Sessions `ended` and logins `refused` by the per-user limit.",
             ),
             &["outcome"],
         )?;

@@ -107,7 +107,7 @@ pub(super) async fn ask(url: &str, settings: &Settings, token: &str) -> Result<A
         let arrived = serde_json::from_slice(&answer.body);
         let arrived = arrived.map_err(|_| {
             format!(
-                "{url}/doctor is answered with status {} and by no node of this release: the proxy must let this path through",
+                "The response to {url}/doctor has status {} and is not from a node of this release: the reverse proxy must forward this path",
                 answer.status
             )
         })?;

@@ -17,8 +17,8 @@ pub(super) fn door(url: &str, home: &Result<Answer, String>) -> Outcome {
         Err(why) => {
             return Outcome::bad(
                 "front-door",
-                format!("This host gets no answer from {url}: {why}."),
-                "Start the proxy, or correct DNS and firewall; if people reach it and only this host does not, accept the finding.",
+                format!("This host gets no response from {url}: {why}."),
+                "Start the reverse proxy, or correct DNS and the firewall. If users reach it and only this host does not, accept the finding.",
             );
         }
     };
@@ -26,10 +26,10 @@ pub(super) fn door(url: &str, home: &Result<Answer, String>) -> Outcome {
         return Outcome::bad(
             "front-door",
             format!(
-                "{url}/ answers with status {} and does not lead to the login page.",
+                "{url}/ responds with status {} and does not redirect to the login page.",
                 answer.status
             ),
-            "Look at the log of the proxy, and let it hand on every path below `http.prefix` unchanged.",
+            "Check the log of the reverse proxy, and let it forward every path below `http.prefix` unchanged.",
         );
     };
     let origin_end = url
@@ -44,8 +44,8 @@ pub(super) fn door(url: &str, home: &Result<Answer, String>) -> Outcome {
         true => Outcome::Good,
         false => Outcome::bad(
             "public-address",
-            format!("{url}/ leads to {whole} instead of {url}/login."),
-            "Make `http.public_url` the address that people see, and let the proxy change neither paths nor redirects.",
+            format!("{url}/ redirects to {whole} instead of {url}/login."),
+            "Set `http.public_url` to the URL that users see, and do not let the reverse proxy rewrite paths or redirects.",
         ),
     }
 }
@@ -66,8 +66,8 @@ pub(super) fn certificate(url: &str, shown: Option<&Shown>, now: i64) -> Outcome
     let problem = shown.problem.as_ref().filter(|_| shown.expires > now);
     let problem = problem.map(|problem| {
         let says = format!("This host does not trust the certificate of {url}: {problem}.");
-        let remedy = "Give the proxy a certificate for this name with its whole chain; if its authority is your own, name that in \
-                      `outbound.ca_file`.";
+        let remedy = "Give the reverse proxy a certificate for this name with its full chain. If it is from \
+         your own CA, add that to `outbound.ca_file`.";
         finding("front-certificate", says, remedy)
     });
     Outcome::of(ends.into_iter().chain(problem).collect())
@@ -86,7 +86,7 @@ pub(super) fn client(arrived: &Arrived, local: Option<IpAddr>) -> Outcome {
         }
         return bad(
             format!(
-                "{node} takes {} for the address of everybody, because it does not trust this proxy.",
+                "{node} sees {} as the IP address of all clients, because it does not trust this proxy.",
                 of(arrived.peer)
             ),
             "Add the proxy to `http.trusted_proxies` on all nodes.",
@@ -94,17 +94,17 @@ pub(super) fn client(arrived: &Arrived, local: Option<IpAddr>) -> Outcome {
     }
     match arrived.forwarded_for.as_deref() {
         Some(FORGED_ADDRESS) => bad(
-            "The proxy hands on `X-Forwarded-For` as the client sent it, so anybody can choose the address that counts.".to_owned(),
+            "The proxy forwards the client's `X-Forwarded-For`, so clients can spoof their IP address.".to_owned(),
             "Let the proxy overwrite `X-Forwarded-For` with the address of the client.",
         ),
         None => bad(
-            format!("The proxy sends no `X-Forwarded-For`, so {node} takes {} for the address of everybody.", of(arrived.client)),
+            format!("The proxy sends no `X-Forwarded-For`, so {node} sees {} as the IP address of all clients.", of(arrived.client)),
             "Let the proxy set `X-Forwarded-For` to the address of the client.",
         ),
         Some(last) if arrived.client == local || last.parse().ok() == local => Outcome::Good,
         Some(_) => Outcome::Untested(format!(
-            "{node} sees {} where this host has {}: right if addresses are translated between them; else add that proxy to \
-             http.trusted_proxies",
+            "{node} sees {} but this host has {}: correct if there is NAT between them; otherwise \
+             add that proxy to http.trusted_proxies",
             of(arrived.client),
             of(local)
         )),
@@ -118,7 +118,7 @@ pub(super) fn scheme(arrived: &Arrived) -> Outcome {
         false => Outcome::bad(
             "scheme",
             format!(
-                "{} believes that people come over http: the proxy hands on `X-Forwarded-Proto` as the client sent it.",
+                "{} treats requests as plain HTTP: the proxy forwards the client's `X-Forwarded-Proto`.",
                 arrived.node
             ),
             "Let the proxy overwrite `X-Forwarded-Proto` with the scheme that the client uses.",
@@ -137,10 +137,10 @@ pub(super) fn request_id(arrived: &Arrived, header: Option<&str>) -> Outcome {
             return Outcome::Untested("the node does not trust this proxy".to_owned());
         }
         Some(FORGED_ID) => format!(
-            "The proxy hands on `{header}` as the client sent it, so anybody can choose the id of a request."
+            "The proxy forwards the client's `{header}`, so clients can choose the request id."
         ),
         None => format!(
-            "The proxy sends no request id in `{header}`, so a validation that it sends again is refused."
+            "The proxy sends no request id in `{header}`, so a validation that it retries is refused."
         ),
         Some(_) => return Outcome::Good,
     };
@@ -176,8 +176,9 @@ pub(super) fn last_resort(arrived: &Arrived, has_peers: bool) -> Outcome {
             format!(
                 "The proxy would send users to {node} while it is cut off from the other nodes."
             ),
-            "For nginx, set `http.primary_listen` on all nodes and take the configuration from docs/operating/reverse-proxy.md#nginx. Let \
-             other load balancers check `/actuator/health/primary` below `http.prefix`, with a fallback pool.",
+            "For nginx, set `http.primary_listen` on all nodes and use the configuration from \
+             docs/operating/reverse-proxy.md#nginx. Let other load balancers check \
+             `/actuator/health/primary` below `http.prefix`, with a fallback pool.",
         ),
     };
     Outcome::bad("last-resort", says, remedy)
@@ -189,7 +190,7 @@ pub(super) fn long_address(
     long: &Result<Answer, String>,
 ) -> Outcome {
     if !home.as_ref().is_ok_and(|home| home.location.is_some()) {
-        return Outcome::Untested("the public address does not lead to the login page".to_owned());
+        return Outcome::Untested("the public URL does not redirect to the login page".to_owned());
     }
     let says = match long {
         Ok(answer)
@@ -205,8 +206,8 @@ pub(super) fn long_address(
     };
     Outcome::bad(
         "long-address",
-        format!("A login address with a service address of 8 KiB is answered {says}."),
-        "Let the proxy take heads of 32 KiB, in requests and in answers.",
+        format!("A login URL with a service URL of 8 KiB is answered {says}."),
+        "Let the proxy accept 32 KiB of headers, in requests and in responses.",
     )
 }
 
@@ -224,8 +225,8 @@ pub(super) fn sign_ins(found: Option<&SignIns>, client: Option<&Outcome>) -> Out
         "{} of {} sessions come from {}.",
         found.most, found.sessions, found.address
     );
-    let remedy = "If this is the address of a proxy, let it send `X-Forwarded-For` and add it to `http.trusted_proxies`: a few \
-                  wrong passwords lock out everybody.";
+    let remedy = "If this is the address of a proxy, let it send `X-Forwarded-For` and add it to \
+     `http.trusted_proxies`: a few wrong passwords lock out all users.";
     let findings: Vec<Finding> = vec![finding("sign-in-address", says, remedy)];
     Outcome::of(findings)
 }
@@ -345,7 +346,7 @@ mod tests {
         let untrusted = with(|arrived| arrived.trusted = false);
         assert!(only(untrusted, "client-address").contains("10.0.0.10"));
         let forged = with(|arrived| arrived.forwarded_for = Some(FORGED_ADDRESS.to_owned()));
-        assert!(only(forged, "client-address").contains("choose"));
+        assert!(only(forged, "client-address").contains("spoof"));
         let none = with(|arrived| arrived.forwarded_for = None);
         assert!(only(none, "client-address").contains("sends no"));
         let direct = with(|arrived| {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`front`] | judges the public address |
 //! | [`ask`] | sends requests to the public address |
+//! | [`codes`] | lists and explains the findings |
 //! | [`report`] | shows what was found |
 //! | [`providers`] | shows the other providers at which people sign in |
 //!
@@ -12,6 +13,7 @@
 //! definitions.
 
 pub(crate) mod ask;
+mod codes;
 mod front;
 mod providers;
 mod report;
@@ -27,7 +29,8 @@ use castor_api::doctor::{self, Outcome, Picture};
 use castor_api::status::Status;
 use castor_config::clock::Clock;
 use castor_ops::metrics::{VERSION, revision};
-use report::{CODES, Report};
+use codes::CODES;
+use report::Report;
 
 /// Longest time for the answer of the node. With that of the public address the command takes less than 10 s.
 const NODE_TIME: Duration = Duration::from_secs(5);
@@ -83,7 +86,7 @@ async fn examine(picture: &Picture) -> Vec<(&'static str, Outcome)> {
     let mut checks = doctor::examine(picture, now);
     name_mistakes(&mut checks, &picture.status);
     let installed = doctor::installed(&picture.status, VERSION, revision());
-    checks.push(("installed program", installed));
+    checks.push(("installed binary", installed));
     checks.extend(examine_front(picture, now).await);
     checks
 }
@@ -116,8 +119,8 @@ async fn examine_front(picture: &Picture, now: i64) -> Vec<(&'static str, Outcom
         Ok(asked) => asked,
         Err(why) => {
             return vec![
-                ("public address", Outcome::Untested(why)),
-                ("addresses of sign-ins", front::sign_ins(sign_ins, None)),
+                ("public URL", Outcome::Untested(why)),
+                ("IP addresses of logins", front::sign_ins(sign_ins, None)),
             ];
         }
     };
@@ -133,20 +136,20 @@ async fn examine_front(picture: &Picture, now: i64) -> Vec<(&'static str, Outcom
         Err(why) => (untested(why), untested(why), untested(why), untested(why)),
     };
     vec![
-        ("public address", front::door(url, &answers.home)),
+        ("public URL", front::door(url, &answers.home)),
         (
-            "certificate of the public address",
+            "certificate of the public URL",
             front::certificate(url, answers.certificate.as_ref(), now),
         ),
         (
-            "long addresses",
+            "long URLs",
             front::long_address(&answers.home, &answers.long),
         ),
         (
-            "addresses of sign-ins",
+            "IP addresses of logins",
             front::sign_ins(sign_ins, Some(&client)),
         ),
-        ("addresses of clients", client),
+        ("client IP addresses", client),
         ("scheme", scheme),
         ("request ids", request_id),
         ("isolated nodes as last resort", last_resort),

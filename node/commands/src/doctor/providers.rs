@@ -24,7 +24,7 @@ pub(super) fn as_text(state: &UpstreamState, now: u64) -> String {
         ("metadata", metadata),
         ("its certificate", state.certificate_ends.map(day)),
         ("Castor's certificate", state.own_certificate_ends.map(day)),
-        ("last sign-in", Some(success)),
+        ("last login", Some(success)),
         (
             "last error",
             error.map(|(date, why)| format!("{}: {why}", ago(*date, now))),

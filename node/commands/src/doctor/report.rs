@@ -11,56 +11,6 @@ use castor_config::words::count_of;
 /// The page with a section for each code.
 pub(super) const PAGE: &str = "docs/reference/doctor.md";
 
-/// Every finding that there is. A code never changes its meaning, because people accept findings by it.
-pub(super) const CODES: [&str; 46] = [
-    "certificate-ends",
-    "client-address",
-    "clock-offset",
-    "definition-hidden",
-    "definitions-differ",
-    "disk-space",
-    "documents-differ",
-    "duo",
-    "federation-categories",
-    "federation-copy",
-    "federation-key",
-    "file-limit",
-    "file-mistake",
-    "front-certificate",
-    "front-door",
-    "keys-differ",
-    "last-resort",
-    "long-address",
-    "no-link",
-    "no-voters",
-    "node-down",
-    "node-isolated",
-    "node-not-ready",
-    "openid-connect",
-    "programs-exempt",
-    "public-address",
-    "receive-buffer",
-    "request-id",
-    "restart-needed",
-    "scheme",
-    "seed-unreachable",
-    "settings-differ",
-    "sign-in-address",
-    "silent-voters",
-    "small-datagrams",
-    "start-blocked",
-    "timeouts",
-    "too-few-voters",
-    "upgrade-open",
-    "upstream-definition",
-    "upstream-directory",
-    "upstream-fails",
-    "upstream-metadata",
-    "upstream-template",
-    "users-differ",
-    "versions-differ",
-];
-
 /// All checks, each with its subject.
 pub(super) struct Report {
     /// The node that was asked.
@@ -197,16 +147,5 @@ mod tests {
         let accepted = report(&["no-link"]);
         assert!(accepted.is_clean());
         assert_eq!(accepted.as_json()["findings"][0]["accepted"], true);
-    }
-
-    #[test]
-    fn every_code_has_a_section_in_the_manual_and_no_section_is_without_code() {
-        let path = format!("{}/../../{PAGE}", env!("CARGO_MANIFEST_DIR"));
-        let page = std::fs::read_to_string(path).unwrap();
-        let sections: Vec<&str> = page
-            .lines()
-            .filter_map(|line| line.strip_prefix("### "))
-            .collect();
-        assert_eq!(sections, CODES);
     }
 }

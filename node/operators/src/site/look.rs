@@ -120,6 +120,7 @@ impl Look {
         let (status, html) = match html {
             Ok(html) => (status, html),
             Err(error) => {
+                // Log reference: files/template
                 tracing::error!(error = %templates::tell(&error), "a page failed");
                 let says = "This page cannot be shown. The log says why.".to_owned();
                 (StatusCode::INTERNAL_SERVER_ERROR, says)

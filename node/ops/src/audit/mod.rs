@@ -55,186 +55,210 @@ macro_rules! actions {
     };
 }
 
+// The tables of docs/reference/audit.md are generated from this list: a plain comment names the table, a doc comment is the row.
 actions! {
-    /// A login form was submitted and is being judged.
+    // Login
+    /// A login form was submitted. `who` is not yet known.
     AuthenticationEventTriggered = "AUTHENTICATION_EVENT_TRIGGERED",
-    /// A credential was accepted.
+    /// The credentials were correct. `what` names the handler or external IdP and any unavailable attribute sources, or ends in
+    /// `by passkey`.
     AuthenticationSuccess = "AUTHENTICATION_SUCCESS",
-    /// A credential was refused.
+    /// The credentials were wrong, or the form was cross-site (`what` has both hosts).
     AuthenticationFailed = "AUTHENTICATION_FAILED",
-    /// A password was right and has expired.
-    PasswordExpired = "PASSWORD_EXPIRED",
-    /// A password was right and must be changed first.
-    PasswordMustChange = "PASSWORD_MUST_CHANGE",
-    /// Somebody changed their password.
-    PasswordChanged = "PASSWORD_CHANGED",
-    /// A new password was refused.
-    PasswordNotChanged = "PASSWORD_NOT_CHANGED",
-    /// Somebody tried to sign in with an account that has ended.
-    AccountEnded = "ACCOUNT_ENDED",
-    /// Somebody tried to sign in with an account that is disabled.
-    AccountDisabled = "ACCOUNT_DISABLED",
-    /// Somebody tried to sign in with an account that is locked after wrong passwords.
-    AccountLocked = "ACCOUNT_LOCKED",
-    /// Somebody tried to sign in with an account at an hour when it cannot be used.
-    AccountOutsideHours = "ACCOUNT_OUTSIDE_HOURS",
-    /// Somebody tried to sign in with an account from where it cannot be used.
-    AccountNotHere = "ACCOUNT_NOT_HERE",
-    /// Credentials were refused without a look at them: too many sign-ins have failed.
+    /// A login was [throttled](../operating/sessions.md#rate-limits-and-brute-force-protection) without a password check. `what` has the
+    /// reason and the seconds.
     ThrottledLoginAttempt = "THROTTLED_LOGIN_ATTEMPT",
-    /// A second factor was right.
+    /// Accompanies `AUTHENTICATION_FAILED`: the password has expired.
+    PasswordExpired = "PASSWORD_EXPIRED",
+    /// Accompanies `AUTHENTICATION_FAILED`: the password must be changed first.
+    PasswordMustChange = "PASSWORD_MUST_CHANGE",
+    /// Accompanies `AUTHENTICATION_FAILED`: the account has expired. Recorded even if the page hid it.
+    AccountEnded = "ACCOUNT_ENDED",
+    /// Accompanies `AUTHENTICATION_FAILED`: the account is disabled. Recorded even if the page hid it.
+    AccountDisabled = "ACCOUNT_DISABLED",
+    /// Accompanies `AUTHENTICATION_FAILED`: the account is locked. Recorded even if the page hid it.
+    AccountLocked = "ACCOUNT_LOCKED",
+    /// Accompanies `AUTHENTICATION_FAILED`: login is not allowed at this time.
+    AccountOutsideHours = "ACCOUNT_OUTSIDE_HOURS",
+    /// Accompanies `AUTHENTICATION_FAILED`: login is not allowed from this place.
+    AccountNotHere = "ACCOUNT_NOT_HERE",
+    /// A user changed their password at login.
+    PasswordChanged = "PASSWORD_CHANGED",
+    /// The new password was rejected. `what` has the reason.
+    PasswordNotChanged = "PASSWORD_NOT_CHANGED",
+    /// A [second factor](../operating/factors.md) was accepted. `what` has its kind and notes a one-day bypass code; for Duo, the Duo user
+    /// name, `factor`, `reason` and `txid`.
     SecondFactorShown = "MFA_SUCCESS",
-    /// A second factor was wrong, or there is none.
+    /// The factor was wrong or reused, or the user has no acceptable one. For Duo, `what` quotes fields such as `message_detail`.
     SecondFactorFailed = "MFA_FAILED",
-    /// Somebody got in without Duo, because it did not answer.
+    /// MFA was skipped because [Duo was down](../operating/factors.md#duo-outages-fail-open-or-fail-closed). `what` has the service and the
+    /// cause.
     SecondFactorBypassed = "MFA_BYPASSED",
-    /// A TOTP code or a passkey was accepted without the MFA quorum.
+    /// A TOTP code or passkey was accepted [without the MFA quorum](../concepts/availability.md#the-mfa-quorum-is-lost).
     AcceptedWithoutQuorum = "MFA_WITHOUT_QUORUM",
-    /// An operator allowed MFA without the quorum on this node for a time, or ended that.
-    WithoutQuorumAllowed = "MFA_WITHOUT_QUORUM_ALLOWED",
-    /// A security key may have a copy.
+    /// Accompanies `MFA_SUCCESS`: the signature counter did not increase, so the security key may be cloned. The login succeeds because
+    /// some keys reset their counter. Ask whether the user still has the key.
     SecurityKeyCopied = "MFA_KEY_COPIED",
-    /// A second factor was registered.
+    /// A user enrolled a factor or generated recovery codes.
     SecondFactorRegistered = "MFA_REGISTERED",
-    /// Somebody removed a second factor of their own, or a remembered browser.
+    /// A user removed a factor or a remembered browser.
     SecondFactorRemoved = "MFA_REMOVED",
-    /// An operator wants to remove somebody's second factors, and a second operator has to confirm it.
-    SecondFactorResetWanted = "MFA_RESET_WANTED",
-    /// An operator removed somebody's second factors and gave a pass for the next one.
-    SecondFactorReset = "MFA_RESET",
-    /// An operator wants to give somebody a pass for a day, and a second operator has to confirm it.
-    DayPassWanted = "MFA_DAY_PASS_WANTED",
-    /// An operator gave somebody a pass for a day, which stands for their second factor.
-    DayPassGiven = "MFA_DAY_PASS",
-    /// An operator ended a pass for a day.
-    DayPassEnded = "MFA_DAY_PASS_ENDED",
-    /// An operator changed the list of hardware tokens.
-    TokensChanged = "MFA_TOKENS_CHANGED",
-    /// An operator gave somebody a hardware token.
-    TokenGiven = "MFA_TOKEN_GIVEN",
-    /// An operator took a hardware token back.
-    TokenTaken = "MFA_TOKEN_TAKEN",
-    /// An operator brought second factors along from another server.
-    SecondFactorsImported = "MFA_IMPORTED",
-    /// Factors were given to their owner's new name, or to a new id.
-    SecondFactorsMoved = "MFA_MOVED",
-    /// Somebody was told by mail what has happened to their second factors.
+    /// The mail server accepted a [notification](../operating/factors.md#email-notifications). `what` has the occasion and the address.
     PersonTold = "MFA_MAIL_SENT",
-    /// Somebody could not be told by mail what has happened to their second factors.
+    /// A notification was not sent. `what` has the occasion and the error.
     PersonNotTold = "MFA_MAIL_FAILED",
-    /// An operator looked at who has which second factor.
-    SecondFactorsListed = "MFA_LISTED",
+
+    // Sessions and tickets
     /// A session began.
     TicketGrantingTicketCreated = "TICKET_GRANTING_TICKET_CREATED",
-    /// A session could not begin.
+    /// The cluster is full, the node is unavailable, or the user reached the session limit.
     TicketGrantingTicketNotCreated = "TICKET_GRANTING_TICKET_NOT_CREATED",
-    /// A session was ended by its owner or an operator.
+    /// A session was ended, replaced in the same browser, or evicted by the session limit. Expiry is not recorded.
     TicketGrantingTicketDestroyed = "TICKET_GRANTING_TICKET_DESTROYED",
     /// A service ticket was issued.
     ServiceTicketCreated = "SERVICE_TICKET_CREATED",
-    /// A service ticket was refused.
+    /// A service ticket was refused, for example by an access rule.
     ServiceTicketNotCreated = "SERVICE_TICKET_NOT_CREATED",
-    /// A service ticket was validated.
+    /// A service or proxy ticket was validated.
     ServiceTicketValidated = "SERVICE_TICKET_VALIDATED",
-    /// A service ticket was presented and refused.
+    /// A ticket was rejected, or the request was malformed. `what` has the code, ticket, service and reason; for `INVALID_SERVICE` also the
+    /// ticket's own URL.
     ServiceTicketValidateFailed = "SERVICE_TICKET_VALIDATE_FAILED",
-    /// A proxy-granting ticket was delivered.
+    /// A PGT was delivered. `what` has its masked id and the callback host.
     ProxyGrantingTicketCreated = "PROXY_GRANTING_TICKET_CREATED",
-    /// A proxy-granting ticket was refused, or its URL did not take it.
+    /// A PGT was refused, or the callback failed.
     ProxyGrantingTicketNotCreated = "PROXY_GRANTING_TICKET_NOT_CREATED",
     /// A proxy ticket was issued.
     ProxyTicketCreated = "PROXY_TICKET_CREATED",
-    /// A proxy ticket was refused.
+    /// A proxy ticket was refused, or the request was malformed.
     ProxyTicketNotCreated = "PROXY_TICKET_NOT_CREATED",
-    /// An application that is not registered, or not open to such a request, asked.
+    /// The service is unregistered, disabled or expired, or does not allow the request; or the login request or service URL was invalid.
     ServiceAccessEnforcementTriggered = "SERVICE_ACCESS_ENFORCEMENT_TRIGGERED",
-    /// A SAML application was told who somebody is.
+
+    // SAML 2
+    /// An assertion was issued. `what` has the SP's entity id. With a [federation policy](services.md#policies-for-federations) or a
+    /// foreign scope, `decisions` lists each `attribute` with `released`, `rule` and `detail`.
     SamlResponseCreated = "SAML2_RESPONSE_CREATED",
-    /// A SAML application could not be told who somebody is.
+    /// No response could be built. `what` has the reason.
     SamlResponseFailed = "SAML2_RESPONSE_FAILED",
-    /// A SAML message was refused: the application that it names did not write it.
+    /// A message was not from the SP that it names, or asked for a response at another URL.
     SamlRequestFailed = "SAML2_REQUEST_FAILED",
-    /// Somebody came to the page for people whom a SAML application has not let in.
+    /// The error page for SPs was opened. `what` has its URL parameters, which anyone can forge.
     SamlErrorReported = "SAML2_ERROR_REPORTED",
-    /// An application got tokens of OpenID Connect or OAuth 2.
+
+    // OpenID Connect
+    /// Tokens were issued. `what` has the client id.
     TokensCreated = "OAUTH2_ACCESS_TOKEN_RESPONSE_CREATED",
-    /// An application asked for tokens and got none.
+    /// A token request failed. `what` has the reason.
     TokensNotCreated = "OAUTH2_ACCESS_TOKEN_RESPONSE_FAILED",
-    /// An access token was refused at userinfo or introspection.
+    /// Userinfo or introspection rejected an access token that Castor had issued. `what` has the reason.
     TokenRefused = "OAUTH2_TOKEN_REFUSED",
-    /// The tokens of a grant were revoked.
+    /// A grant was revoked: by the client, after reuse of a code or refresh token, or for too many offline sessions of the user at this
+    /// client.
     TokensRevoked = "OAUTH2_TOKENS_REVOKED",
-    /// Somebody allowed an application to learn something about them.
+
+    // Consent
+    /// A user gave [consent](../operating/openid-connect.md#consent). `what` has the service, and the attribute names or `a device`.
     ConsentGiven = "CONSENT_GIVEN",
-    /// Somebody did not allow it.
+    /// A user declined consent.
     ConsentDeclined = "CONSENT_DECLINED",
-    /// Somebody took back what an application was allowed to learn.
+    /// A user revoked consent.
     ConsentTakenBack = "CONSENT_TAKEN_BACK",
-    /// Somebody was told what a SAML application learns, and went on.
+    /// A user confirmed a SAML [attribute release notice](../operating/saml.md#attribute-release-notice). `what` has the entity id and the
+    /// attribute names.
     NoticeConfirmed = "ATTRIBUTE_NOTICE_CONFIRMED",
-    /// Somebody wants to be told again.
+    /// A user asked to see the notice again.
     NoticeForgotten = "ATTRIBUTE_NOTICE_FORGOTTEN",
-    /// An operator looked for consents of people who have left.
+    /// An operator listed the consents of [former users](../operating/factors.md#renamed-and-deleted-users).
     ConsentsListed = "CONSENTS_LISTED",
-    /// An operator removed those of one person.
+    /// An operator removed the consents of a former user.
     ConsentsRemoved = "CONSENTS_REMOVED",
-    /// The applications of an ended session were told.
+
+    // Single logout
+    /// All services of an ended session were notified.
     LogoutSuccess = "LOGOUT_SUCCESS",
-    /// Not every application of an ended session could be told.
+    /// Some services were not notified, despite retries, or the session had [too many to remember](http.md#single-logout).
     LogoutFailed = "LOGOUT_FAILED",
-    /// An operator changed a key of the SAML identity provider.
-    SamlKeyChanged = "SAML2_KEY_CHANGED",
-    /// An operator changed a key of the OpenID Connect provider.
+
+    // Operators
+    /// An operator added, activated or retired an OIDC signing key.
     OidcKeyChanged = "OIDC_KEY_CHANGED",
-    /// An operator took over persistent names of another identity provider, or removed them.
+    /// An operator added, activated or retired a SAML signing key.
+    SamlKeyChanged = "SAML2_KEY_CHANGED",
+    /// An operator imported or removed Shibboleth's [persistent `NameID` values](../operating/saml.md#import-stored-persistent-ids). `what`
+    /// has the count.
     SamlNamesImported = "SAML2_NAME_IDS_IMPORTED",
-    /// An operator takes this node out of service.
-    NodeDrained = "NODE_DRAINED",
-    /// An operator takes this node into service again.
-    NodeResumed = "NODE_RESUMED",
-    /// An operator lets this node become ready without its peers.
+    /// An operator made this node ready without its peers.
     NodeStartedAlone = "NODE_STARTED_ALONE",
-    /// An operator stopped all nodes of the cluster.
+    /// An operator temporarily allowed MFA without quorum on this node, or ended that (0 s).
+    WithoutQuorumAllowed = "MFA_WITHOUT_QUORUM_ALLOWED",
+    /// An operator drained this node.
+    NodeDrained = "NODE_DRAINED",
+    /// An operator resumed this node.
+    NodeResumed = "NODE_RESUMED",
+    /// An operator stopped all nodes. `what` has their names.
     ClusterStopped = "CLUSTER_STOPPED",
-    /// An operator made the cluster forget a node that is gone.
+    /// An operator removed a node. `what` has the name and incarnation.
     NodeRemoved = "NODE_REMOVED",
-    /// An operator banned a node from the cluster.
+    /// An operator banned a node. `what` has the name.
     NodeBanned = "NODE_BANNED",
-    /// An operator let a banned node in again.
+    /// An operator unbanned a node. `what` has the name.
     NodeAllowed = "NODE_ALLOWED",
-    /// An operator gave all nodes a new key.
+    /// An operator added a key to the key ring. `what` has the key id.
     KeyInstalled = "KEY_INSTALLED",
-    /// An operator had all nodes use a new key.
+    /// An operator made a key of the key ring the current one. `what` has the key id.
     KeyUsed = "KEY_USED",
-    /// An operator took the keys out of the cluster, for a node that is set up.
-    KeysExported = "KEYS_EXPORTED",
-    /// An operator removed a key.
+    /// An operator removed a key from the key ring. `what` has the key id.
     KeyRemoved = "KEY_REMOVED",
-    /// An operator saved a service definition.
+    /// An operator exported the keys to set up a node.
+    KeysExported = "KEYS_EXPORTED",
+    /// An operator saved a definition in the cluster. `what` has the id and version.
     ServiceSaved = "SAVE_SERVICE_SUCCESS",
-    /// An operator deleted a service definition.
+    /// An operator deleted a definition stored in the cluster. `what` has the id and version.
     ServiceDeleted = "DELETE_SERVICE_SUCCESS",
-    /// An operator changed a setting of the cluster.
+    /// An operator changed a cluster-wide setting. `what` has the setting and version.
     SettingChanged = "SETTING_CHANGED",
-    /// An operator took a backup of the documents and keys.
+    /// An operator backed up documents and keys.
     BackupCreated = "BACKUP_CREATED",
-    /// An operator put the documents of a backup in force.
+    /// An operator restored documents from a backup.
     BackupRestored = "BACKUP_RESTORED",
-    /// An operator finished the upgrade of the cluster.
+    /// An operator finished an upgrade, which locks out older releases.
     UpgradeFinished = "UPGRADE_FINISHED",
-    /// An operator looked at sessions.
+    /// An operator listed sessions.
     SessionsListed = "SESSIONS_LISTED",
-    /// An operator looked at tickets other than sessions.
+    /// An operator listed tickets other than sessions.
     TicketsListed = "TICKETS_LISTED",
-    /// An operator looked at the newest events of this record.
+    /// An operator listed recent audit events.
     AuditListed = "AUDIT_LISTED",
-    /// An operator looked at what an application would learn about somebody.
+    /// An operator previewed an attribute release. `what` has the service, user and result.
     AttributesShown = "ATTRIBUTES_SHOWN",
-    /// An operator changed which log lines are written.
+    /// An operator changed a log level. `what` has the target and level.
     LogLevelChanged = "LOG_LEVEL_CHANGED",
-    /// An operator looked at who has failed to sign in.
+    /// An operator listed second factors.
+    SecondFactorsListed = "MFA_LISTED",
+    /// An operator requested an MFA reset that needs a second operator's approval.
+    SecondFactorResetWanted = "MFA_RESET_WANTED",
+    /// An operator requested a one-day bypass code that needs a second operator's approval.
+    DayPassWanted = "MFA_DAY_PASS_WANTED",
+    /// An operator removed a user's factors and issued a bypass code. `what` has the user, and the requester if approval was needed.
+    SecondFactorReset = "MFA_RESET",
+    /// An operator issued a [one-day bypass code](../operating/help-desk.md#issue-a-bypass-code). `what` is as for `MFA_RESET`.
+    DayPassGiven = "MFA_DAY_PASS",
+    /// An operator revoked a one-day bypass code.
+    DayPassEnded = "MFA_DAY_PASS_ENDED",
+    /// An operator changed the [hardware token](../operating/factors.md#hardware-tokens) inventory.
+    TokensChanged = "MFA_TOKENS_CHANGED",
+    /// An operator assigned a hardware token. `what` has the serial number and user.
+    TokenGiven = "MFA_TOKEN_GIVEN",
+    /// An operator unassigned a hardware token. `what` has the serial number and user.
+    TokenTaken = "MFA_TOKEN_TAKEN",
+    /// An operator imported factors from another server.
+    SecondFactorsImported = "MFA_IMPORTED",
+    /// An operator moved factors to a user's new name or id.
+    SecondFactorsMoved = "MFA_MOVED",
+    /// An operator listed failed logins.
     ThrottlesListed = "THROTTLES_LISTED",
-    /// An operator let somebody who had failed sign in again.
+    /// An operator cleared throttles. `what` says whose; after a partial failure, it has the count and the error.
     ThrottlesCleared = "THROTTLES_CLEARED",
 }
 
@@ -359,17 +383,17 @@ pub fn start_with(
     let events = IntCounterVec::new(
         Opts::new(
             "castor_audit_events_total",
-            "Audit events by action, dropped ones included.",
+            "Audit events by action, including dropped ones.",
         ),
         &["action"],
     )?;
     let dropped = IntCounter::new(
         "castor_audit_dropped_total",
-        "Audit events lost because the queue was full or the output failed.",
+        "Audit events lost to a full queue or a failed output.",
     )?;
     let waiting = IntGauge::new(
         "castor_audit_waiting",
-        "Audit events that wait for their collector behind TCP or TLS.",
+        "Audit events buffered for the collector.",
     )?;
     registry.register(Box::new(events.clone()))?;
     // Every action has its counter from the start, so that a rate can be computed.

@@ -155,6 +155,8 @@ impl Writer {
     fn failed(&mut self, error: &std::io::Error) {
         self.written = false;
         if !self.failing {
+            // Log reference: listeners/audit | The disk is full, or the collector is unreachable | Free some space.
+            // `castor_audit_dropped_total` counts the lost events
             tracing::error!(%error, "audit events are lost: the output fails");
             self.failing = true;
         }

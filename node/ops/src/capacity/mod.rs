@@ -70,7 +70,7 @@ impl Recorder {
         };
         let stored = IntGauge::new(
             "castor_capacity_peaks_stored",
-            "1 while this node can keep its hourly peaks on its disk.",
+            "1 while the node can save its hourly peaks to disk.",
         )?;
         registry.register(Box::new(stored.clone()))?;
         let peaks = Peaks::open(parts.live.load().node.state_folder.join(FILE));
@@ -81,11 +81,13 @@ impl Recorder {
             minute: Mutex::default(),
             share: by_figure(
                 "castor_capacity_peak_ratio",
-                "The cluster's peak of 90 days as a part of its limit; for the processors, after the worst loss.",
+                "90-day peak as a fraction of the limit; for `processor`, after the worst-case \
+                 node loss. Replicated.",
             )?,
             left: by_figure(
                 "castor_capacity_left_seconds",
-                "Time until the weekly peaks reach the limit; absent if no trend leads there within a year.",
+                "Time until the weekly peaks reach the limit; 0 after a peak of 95 %, absent if \
+                 the trend stays below it for a year. Replicated.",
             )?,
             stored,
         })))

@@ -19,21 +19,23 @@ impl OutboundMetrics {
         let requests = IntCounterVec::new(
             Opts::new(
                 "castor_outbound_requests_total",
-                "Requests that this node sent to applications, by purpose and outcome.",
+                "Requests to services and IdPs; `purpose` is `logout`, `proxy_callback`, \
+                 `metadata`, `upstream` or `duo`.",
             ),
             &["purpose", "outcome"],
         )?;
         let duration = HistogramVec::new(
             HistogramOpts::new(
                 "castor_outbound_request_duration_seconds",
-                "Time of requests that this node sent to applications, waiting for a turn included.",
+                "Duration of outbound requests including queueing; at most `outbound.timeout`.",
             )
             .buckets(vec![0.005, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]),
             &["purpose"],
         )?;
         let in_flight = IntGauge::new(
             "castor_outbound_requests_in_flight",
-            "Requests to applications in progress or waiting for their turn.",
+            "Running or queued outbound requests; `outbound.max_concurrent` limits the running \
+             ones.",
         )?;
         registry.register(Box::new(requests.clone()))?;
         registry.register(Box::new(duration.clone()))?;

@@ -70,6 +70,7 @@ impl Trust {
     pub fn load(ca_file: Option<&Path>) -> Result<Self, TrustError> {
         let roots = authorities(ca_file)?;
         if roots.is_empty() {
+            // Log reference: files/trusted-cas | The host lacks CA certificates | Run `apt install ca-certificates`
             tracing::warn!(
                 "no certificate authority is trusted, so no application can be reached over TLS; \
                  install ca-certificates or set outbound.ca_file"
@@ -115,6 +116,7 @@ pub fn authorities(ca_file: Option<&Path>) -> Result<RootCertStore, TrustError> 
     let mut roots = RootCertStore::empty();
     let system = rustls_native_certs::load_native_certs();
     for error in &system.errors {
+        // Log reference: files/trusted-cas
         tracing::warn!(%error, "an authority of the system cannot be read");
     }
     roots.add_parsable_certificates(system.certs);

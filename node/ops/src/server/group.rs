@@ -48,6 +48,8 @@ pub(super) fn admit(path: &Path, group: u32) -> io::Result<()> {
     let enters = data.mode() & 0o001 != 0 || data.gid() == group && data.mode() & 0o010 != 0;
     if !enters && let Err(error) = allow(folder, group, ENTER) {
         // The folder belongs to another user, who may have given the group access already.
+        // Log reference: files/socket-group | The folder does not accept an ACL for `ops.admin_group` or `ops.help_desk_group` | `chgrp`
+        // the folder to that group
         tracing::warn!(%error, group, folder = %folder.display(), "a group may not enter the folder of its socket");
     }
     Ok(())

@@ -20,24 +20,28 @@ impl ServerMetrics {
     /// A metric is registered already.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let open = IntGaugeVec::new(
-            Opts::new("castor_http_open_connections", "Open connections."),
+            Opts::new(
+                "castor_http_open_connections",
+                "Open connections; `listener` is `http`, `ops`, `admin` or `help_desk`.",
+            ),
             &["listener"],
         )?;
         let connections = IntGaugeVec::new(
             Opts::new(
                 "castor_http_connections",
-                "The older name of castor_http_open_connections.",
+                "Older name of `castor_http_open_connections`. In OpenMetrics it conflicts with \
+                 `castor_http_connections_total`.",
             ),
             &["listener"],
         )?;
         let accepted = IntCounterVec::new(
-            Opts::new("castor_http_connections_total", "Connections accepted."),
+            Opts::new("castor_http_connections_total", "Accepted connections."),
             &["listener"],
         )?;
         let ended = IntCounterVec::new(
             Opts::new(
                 "castor_http_connections_ended_total",
-                "Connections that Castor ended early, by reason.",
+                "Connections that Castor closed early.",
             ),
             &["listener", "reason"],
         )?;

@@ -37,13 +37,16 @@ impl RequestMetrics {
     /// A metric is registered already.
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let requests = IntCounterVec::new(
-            Opts::new("castor_http_requests_total", "Requests answered."),
+            Opts::new(
+                "castor_http_requests_total",
+                "Completed requests, including those ended by `http.request_timeout`.",
+            ),
             &["endpoint", "method", "code"],
         )?;
         let duration = HistogramVec::new(
             HistogramOpts::new(
                 "castor_http_request_duration_seconds",
-                "Time from a complete request head to the head of its answer.",
+                "Time from complete request headers to response headers.",
             )
             .buckets(BUCKETS.to_vec()),
             &["endpoint"],

@@ -124,6 +124,7 @@ impl Running {
             }
         };
         if tokio::time::timeout(grace, finished).await.is_err() {
+            // Log reference: listeners/drain
             tracing::warn!(
                 listener = self.name,
                 connections = connections.len(),
@@ -191,6 +192,8 @@ async fn accept(
         match accepted {
             Ok(accepted) => begin(accepted, slot, &stage),
             Err(error) => {
+                // Log reference: listeners/accept | Usually too many open files | Raise `LimitNOFILE` in the
+                // [systemd unit](../operating/castor.service) above `http.max_connections`
                 tracing::warn!(listener = options.name, %error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }

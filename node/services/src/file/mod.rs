@@ -613,11 +613,14 @@ impl ServiceFolder {
         let mut before = self.before();
         let mut loaded = load_again(&self.folder, &mut self.stored(), &mut before)?;
         for warning in self.not_told(&loaded.warnings) {
+            // Log reference: files/definition | The definition was skipped, or behaves differently than in Apereo CAS | Run
+            // `castor services check FOLDER`
             tracing::warn!("service definition {warning}");
         }
         let problems = std::mem::take(&mut loaded.problems);
         let snapshot = loaded.into_snapshot();
         if snapshot.in_force() == 0 {
+            // Log reference: files/no-definitions | `services.folder` is empty, or is the wrong folder | Put service definitions in it
             tracing::warn!(
                 folder = %self.folder.display(),
                 "no service definition found: every service is refused"

@@ -297,6 +297,8 @@ fn encrypted(name: &str, values: Vec<String>, key: Option<&EncryptingKey>) -> Ve
     let encrypt = |value: &String| {
         let encrypted = key.and_then(|key| key.encrypt(value));
         if encrypted.is_none() {
+            // Log reference: tickets/long-attribute | An attribute is too long to be encrypted with the service's key | Put a longer key in
+            // the [definition](services.md)
             tracing::warn!(
                 attribute = name,
                 "not released: too long for the service's key"

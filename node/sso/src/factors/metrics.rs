@@ -111,27 +111,27 @@ impl Counters {
         let counters = Self {
             asked: counter(
                 "castor_factors_asked_total",
-                "Sign-ins in the browser that needed a second factor, by what the person met.",
+                "Browser logins that required a second factor.",
                 &["outcome"],
             )?,
             checks: counter(
                 "castor_factors_checks_total",
-                "Second factors that people have shown, by kind and result.",
+                "Factor checks, including REST.",
                 &["kind", "outcome"],
             )?,
             registered: counter(
                 "castor_factors_registered_total",
-                "Apps (code) and security keys (key) that people have registered.",
+                "Enrolled TOTP apps (`code`) and security keys (`key`), excluding imports.",
                 &["kind"],
             )?,
             changes: counter(
                 "castor_factors_changes_total",
-                "Changes of what is stored about second factors, by result.",
+                "Updates to a user's factors or wrong-code count.",
                 &["outcome"],
             )?,
             duo: counter(
                 "castor_factors_duo_total",
-                "Steps of sign-ins with Duo, by result.",
+                "Steps of Duo logins.",
                 &["outcome"],
             )?,
         };

@@ -39,7 +39,7 @@ impl WithoutQuorum {
     pub(super) fn register(tickets: Tickets, registry: &Registry) -> prometheus::Result<Self> {
         let accepted = IntCounter::new(
             "castor_factor_without_quorum_total",
-            "TOTP codes and passkeys that were accepted without the MFA quorum.",
+            "TOTP codes and passkeys accepted without quorum.",
         )?;
         registry.register(Box::new(accepted.clone()))?;
         let this = Self {
@@ -53,7 +53,7 @@ impl WithoutQuorum {
         let shown = this.clone();
         registry.register(Box::new(PullingGauge::new(
             "castor_factor_without_quorum_allowed",
-            "1 while this node may accept TOTP codes and passkeys without the MFA quorum.",
+            "1 while the node may accept TOTP codes and passkeys without quorum.",
             Box::new(move || f64::from(shown.is_allowed())),
         )?))?;
         Ok(this)

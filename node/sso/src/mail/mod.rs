@@ -260,6 +260,7 @@ impl Mail {
         // A little longer, for the audit record.
         let end = end + Duration::from_millis(200);
         if !inner.queue.is_empty_by(end).await {
+            // Log reference: logins/mail
             tracing::warn!("some people are not told what has happened to their second factors");
         }
     }
@@ -379,6 +380,8 @@ impl Mail {
             _ => Action::PersonNotTold,
         };
         if action == Action::PersonNotTold {
+            // Log reference: logins/mail | The SMTP server does not accept mail, or the user has no email address | See
+            // [Email notifications](../operating/factors.md#email-notifications)
             tracing::warn!(
                 outcome,
                 "somebody is not told what has happened to their second factors; the audit log says who and why"

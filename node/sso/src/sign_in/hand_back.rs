@@ -37,7 +37,7 @@ impl HandBack {
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let counter = IntCounter::new(
             "castor_http_handed_back_total",
-            "Requests that this node handed back to the reverse proxy, so that it asks another node.",
+            "Requests handed back to the reverse proxy.",
         )?;
         registry.register(Box::new(counter.clone()))?;
         Ok(Self(counter))

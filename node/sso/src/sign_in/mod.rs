@@ -207,6 +207,7 @@ impl Sso {
     /// Waits at most `limit` for requests that go on after their client has disconnected.
     pub async fn finish(&self, limit: Duration) {
         if !self.under_way.finish(limit).await {
+            // Log reference: listeners/drain
             tracing::warn!("stopping before all requests are finished");
         }
     }

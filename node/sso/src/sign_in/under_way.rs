@@ -32,11 +32,12 @@ impl UnderWay {
     pub fn register(registry: &Registry) -> prometheus::Result<Self> {
         let taken = IntGauge::new(
             "castor_http_requests_under_way",
-            "Requests in progress that Castor finishes even if the client disconnects.",
+            "Running requests that will complete even if the client disconnects; at most 4,096.",
         )?;
         let full = IntCounter::new(
             "castor_http_requests_unkept_total",
-            "Requests that Castor would not have finished after a disconnect, because too many were in progress.",
+            "Requests above the limit of `castor_http_requests_under_way`, which a disconnect \
+             cancels.",
         )?;
         registry.register(Box::new(taken.clone()))?;
         registry.register(Box::new(full.clone()))?;

@@ -270,6 +270,8 @@ impl Job {
 
     /// Another node may take over an application that could not be told.
     fn give_up(&mut self, untold: Untold) {
+        // Log reference: tickets/slo-failed | A logout request failed. The field `why` has the reason | See
+        // [Single logout](../operating/sessions.md#single-logout)
         tracing::warn!(
             application = untold.name,
             url = masked(&untold.place),
@@ -358,6 +360,7 @@ impl Job {
             return;
         }
         if let Err(error) = self.shared.parts.tickets.mark_told(self.end.key, now).await {
+            // Log reference: tickets/slo-peer | A peer was unreachable | None. A service may get the logout request twice, or not at all
             tracing::warn!(%error, "the other nodes could not be informed that applications were told of a logout");
         }
     }

@@ -20,24 +20,21 @@ impl SloMetrics {
         let sessions = IntCounterVec::new(
             Opts::new(
                 "castor_slo_sessions_total",
-                "Ended sessions whose applications this node told, by why they ended.",
+                "Ended sessions for which this node performs SLO.",
             ),
             &["reason"],
         )?;
         let requests = IntCounterVec::new(
-            Opts::new(
-                "castor_slo_requests_total",
-                "Logout requests to applications, by channel and outcome.",
-            ),
+            Opts::new("castor_slo_requests_total", "Logout requests to services."),
             &["channel", "outcome"],
         )?;
         let waiting = IntGauge::new(
             "castor_slo_sessions_waiting",
-            "Ended sessions whose applications this node still has to tell.",
+            "Sessions queued for SLO; at most 4,096.",
         )?;
         let dropped = IntCounter::new(
             "castor_slo_sessions_dropped_total",
-            "Ended sessions whose applications were not told because too many waited.",
+            "Sessions without SLO because the queue was full.",
         )?;
         registry.register(Box::new(sessions.clone()))?;
         registry.register(Box::new(requests.clone()))?;

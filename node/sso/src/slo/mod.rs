@@ -416,6 +416,8 @@ impl Slo {
         let place = Arc::clone(&shared.waiting).try_acquire_owned().ok();
         if place.is_none() {
             shared.parts.metrics.dropped.inc();
+            // Log reference: tickets/slo-queue | Many sessions ended at once, or services are slow | Raise `outbound.max_concurrent`, and
+            // look for a service that hangs
             tracing::warn!(
                 session = end.masked,
                 "the applications of a session are not told of its end: too many sessions are waiting"

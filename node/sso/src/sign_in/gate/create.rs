@@ -265,6 +265,7 @@ pub(super) async fn end_too_many(
     // Only this task sends the logout requests, so it must not end when the browser disconnects.
     let all = tokio::spawn(ender.end(ends.collect()));
     if let Err(error) = all.await {
+        // Log reference: tickets/session-limit
         tracing::error!(%error, "not all sessions over a person's limit could be ended");
     }
     is_one
@@ -295,8 +296,10 @@ impl Ender {
                 }
                 Ok((_, _, Ok(None))) => {}
                 Ok((_, _, Err(error))) => {
+                    // Log reference: tickets/session-limit
                     tracing::warn!(%error, "a session over a person's limit could not be ended");
                 }
+                // Log reference: tickets/session-end
                 Err(error) => tracing::error!(%error, "ending a session failed"),
             }
         }

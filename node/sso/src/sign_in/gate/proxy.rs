@@ -38,6 +38,7 @@ pub async fn create_proxy_grant(
 /// Destroys one that was not delivered.
 pub async fn revoke_proxy_grant(context: &RequestContext<'_>, id: &TicketId) {
     if let Err(error) = context.sso.tickets.revoke_proxy_granting_ticket(id).await {
+        // Log reference: tickets/pgt-undelivered | The node could not revoke the ticket | None. It expires with its session
         tracing::warn!(%error, "a proxy-granting ticket that was not delivered could not be destroyed; it will expire");
     }
 }

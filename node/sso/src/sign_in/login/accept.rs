@@ -137,6 +137,8 @@ impl RequestContext<'_> {
         if let Some(from) = origin::from(self.headers) {
             let to = client_ip::host(self.headers).unwrap_or_default();
             what.push_str(&format!(": from {from}, sent to {to}"));
+            // Log reference: logins/other-host | The reverse proxy does not forward `Host` | Forward it, or set
+            // [`http.public_url`](proxies.md#public-paths)
             tracing::warn!(
                 from,
                 to,

@@ -77,6 +77,8 @@ impl RequestContext<'_> {
     }
 
     pub(super) fn ticket_error(&self, error: TicketError) -> Response {
+        // Log reference: tickets/no-ticket | A limit is reached, or the node is temporarily unable to serve. The field `error` says which |
+        // Check `tickets.max_sessions`. A few lines are normal when a node stops
         tracing::warn!(%error, "no ticket");
         self.error(match error {
             TicketError::Full => ErrorKind::Full,

@@ -251,6 +251,8 @@ impl RequestContext<'_> {
         let (mut visited, missing) = match tickets.replace_session(&old.id).await {
             Ok(replaced) => replaced,
             Err(error) => {
+                // Log reference: tickets/session-limit | The node is temporarily unable to serve | None, or run
+                // `castor sessions end --user NAME`
                 tracing::warn!(%error, "a replaced session could not be ended; it will expire");
                 return;
             }
@@ -266,6 +268,7 @@ impl RequestContext<'_> {
                 }
             }
             if let Err(error) = tickets.adopt(&old, new, visited).await {
+                // Log reference: tickets/slo-peer
                 tracing::warn!(%error, "signing out will not reach all applications");
             }
             return;

@@ -1,0 +1,187 @@
+//! The codes of all findings. The comment above a code is its section in docs/reference/doctor.md, which is generated from this file.
+
+/// A code never changes its meaning, because operators accept findings by it.
+pub(super) const CODES: [&str; 46] = [
+    // A certificate has expired, or expires within 14 days. A node with an expired certificate cannot connect to its peers:
+    // [renew it](../operating/keys.md). The check also covers the last certificate of an external SAML IdP, and
+    // [Castor's own certificate for that IdP](../operating/upstream.md#saml-2).
+    "certificate-ends",
+    // The nodes do not receive the real client IP address. Either all users appear to come from the reverse proxy, so that a few wrong
+    // passwords [lock everyone out](../operating/sessions.md#rate-limits-and-brute-force-protection), or clients can spoof their address.
+    // Set [the headers that Castor needs](../operating/reverse-proxy.md).
+    "client-address",
+    // The clock of a host differs from the majority by more than 2 s. This affects logs and certificates, but
+    // [not tickets or one-time codes](cluster.md#clock-skew). If no majority of the clocks agrees, as can happen with two nodes, the
+    // correct time is unknown. After their next restart, the nodes then refuse one-time codes until a majority agrees.
+    "clock-offset",
+    // On some nodes, a file shadows a definition that is [stored in the cluster](../operating/applications.md#in-the-cluster). The file has
+    // the same `id`, or matches the same URL with a lower `evaluationOrder`. If the stored definition is stricter, these nodes admit users
+    // whom it would refuse. Remove the file from `services.folder` on these nodes, raise its `evaluationOrder`, or delete the stored
+    // definition.
+    "definition-hidden",
+    // The service definitions differ between nodes, so a service works on some and is refused on others. The finding lists the different or
+    // missing files. Copy the correct files to all nodes, or
+    // [store the definitions in the cluster](../operating/applications.md#in-the-cluster).
+    "definitions-differ",
+    // Less than 512 MiB is free for logs. When the disk is full, [audit events](audit.md) are lost.
+    "disk-space",
+    // For several seconds, a node's stored definitions or settings have differed from those of its peers. Its disk may be full or
+    // read-only. Check its log for [these messages](messages.md#stored-definitions-and-settings).
+    "documents-differ",
+    // [Duo](../operating/factors.md#duo) rejects the requests of the local node, or a service accepts only Duo and Duo is not configured.
+    // The finding includes Duo's own message.
+    "duo",
+    // Your metadata announces an entity category, but no definition releases all of its attributes. SPs in this category list your
+    // institution, and then refuse its users. Release the attributes, or remove the category from `federation.categories`.
+    //
+    // The three federation checks run only if `federation.organization.name` or `federation.categories` is set.
+    "federation-categories",
+    // The federation does not have your metadata, or its copy has different keys or endpoints, or lacks a scope. SPs rely on that copy.
+    // [Submit your current metadata](../operating/federation.md#update-your-metadata).
+    "federation-copy",
+    // A certificate in your SAML metadata has expired, or expires within 60 days. Federations may drop such metadata.
+    // [Replace the key](../operating/saml.md#rotate-the-signing-key), or retire it if it is not the signing key.
+    "federation-key",
+    // The node's limit on open files is lower than `http.max_connections`. At that limit, the node accepts no more connections. Raise
+    // `LimitNOFILE` in the systemd unit.
+    "file-limit",
+    // A node has one of these problems:
+    //
+    // - It skipped a definition, a user or a changed file because of an error.
+    // - Many [users](../operating/users.md#change-or-remove-a-user) or definitions have vanished at once.
+    // - A [directory](../operating/directory.md#failover-and-outages) is unusable.
+    // - It cannot [refresh SAML metadata](../operating/saml.md#when-a-refresh-fails).
+    //
+    // For the local node, the finding gives the location. For another node, run `castor status` there.
+    "file-mistake",
+    // The node's host does not trust the TLS certificate of the public URL. Browsers may still trust it, because they know other CAs. In
+    // that case, add the CA to `outbound.ca_file`, or accept the finding.
+    "front-certificate",
+    // The public URL does not respond to this host, or the response is not from Castor. Check DNS, the firewall and the log of the reverse
+    // proxy. If your network does not let internal hosts reach the public URL, accept the finding.
+    "front-door",
+    // The nodes have different key rings and cannot read each other's cookies and forms, so users must log in repeatedly. During a
+    // [key rotation](../operating/keys.md#rotating-the-key-ring), this lasts a second. Otherwise run `castor keys export` on one node, put
+    // the output in `cluster.keyring_file` on the others, and restart them.
+    "keys-differ",
+    // The reverse proxy would keep routing users to an [isolated node](../concepts/availability.md#network-partitions-and-split-brain).
+    //
+    // - For [nginx](../operating/reverse-proxy.md#nginx), set `http.primary_listen` on all nodes, open that port to the proxy, and install
+    //   the current configuration.
+    // - Let [HAProxy](../operating/reverse-proxy.md#haproxy) and
+    //   [other load balancers](../operating/reverse-proxy.md#requirements-for-any-proxy) check `/cas/actuator/health/primary`.
+    // - If your load balancer has no fallback pool, use `--accept last-resort`.
+    "last-resort",
+    // The reverse proxy rejects long login URLs, or the long redirects in response to them. Some services need such URLs. The recommended
+    // configurations for [nginx](../operating/reverse-proxy.md#nginx) and [HAProxy](../operating/reverse-proxy.md#haproxy) allow them.
+    "long-address",
+    // Two running nodes cannot reach each other, in one or both directions, so sessions replicate between them late or not at all. See
+    // [Nodes do not find each other](../operating/troubleshooting.md#nodes-do-not-find-each-other). More than six broken links are reported
+    // as one finding, which names the node that is involved most often.
+    "no-link",
+    // A user has a second factor or a service requires one, but no [MFA quorum](../operating/factors.md#the-mfa-quorum) is configured. Set
+    // `factors.voters`.
+    "no-voters",
+    // No peer reaches the named node. If it is permanently gone, [remove it](../operating/cluster.md#removing-a-node). A recently started
+    // node does not know about nodes that died before its start, so run the command on another node as well.
+    "node-down",
+    // The local node cannot reach a majority of the cluster. Run `castor status` on another node to see whether the others are down or this
+    // one is cut off. See [Nodes do not find each other](../operating/troubleshooting.md#nodes-do-not-find-each-other).
+    "node-isolated",
+    // The node is running but accepts no requests. See [A node is not ready](../operating/troubleshooting.md#a-node-is-not-ready).
+    "node-not-ready",
+    // An [OIDC client](../operating/openid-connect.md) is registered, but Castor has no signing key or does not know its own public URL.
+    // Logins to that client fail. Run the command that the finding gives.
+    "openid-connect",
+    // `factors.exempt_protocols` exempts API clients from the MFA that `factors.demanded_of` requires. An attacker with a stolen password
+    // can [use the same exemption](../operating/factors.md#mfa-for-rest-and-ecp-clients), and then continue in a browser.
+    "programs-exempt",
+    // A request to the public URL ends up at a URL other than `http.public_url`. The reverse proxy rewrites redirects or paths, or the
+    // setting is wrong. See [Public URL and paths](proxies.md#public-paths).
+    "public-address",
+    // The kernel granted the cluster port a smaller receive buffer than Castor requested. Bursts between nodes may be dropped and
+    // retransmitted.
+    "receive-buffer",
+    // The reverse proxy does not generate the request id. If it sends none, Castor refuses a validation that the proxy retries at a second
+    // node. If it forwards the client's id, two requests can have the same id. See
+    // [nginx](../operating/reverse-proxy.md#how-failover-works).
+    "request-id",
+    // Another release is installed on the host, but the node still runs the old one, because packages never restart a node.
+    // [Restart it](../operating/cluster.md#rolling-upgrade) when the other nodes are ready.
+    "restart-needed",
+    // The reverse proxy forwards the client's `X-Forwarded-Proto` instead of overwriting it. Castor then accepts login forms from pages
+    // that were served over plain HTTP.
+    "scheme",
+    // An entry of `cluster.seeds` has never answered the local node, or has been silent for half of `cluster.forget_after`. That node may
+    // be behind a partition, so Castor keeps unknown session cookies and reports logouts as partial.
+    // [Repair the link](../operating/troubleshooting.md#nodes-do-not-find-each-other). If the node has been retired, remove it from
+    // `cluster.seeds` and restart.
+    "seed-unreachable",
+    // The listed settings differ between nodes, so sessions and logins behave inconsistently. Set them once
+    // [for the whole cluster](../operating/cluster.md#cluster-wide-settings), and remove them from the nodes' files. Some settings belong
+    // in the file of every node instead. For example, a node without `mail.server` sends no email.
+    "settings-differ",
+    // At least nine out of ten sessions come from one IP address. It may belong to the reverse proxy, as in
+    // [client-address](#client-address), or to a network that most of your users share.
+    "sign-in-address",
+    // Most nodes in `factors.voters` have started or loaded a new list within the last minute, and
+    // [are still abstaining](../operating/factors.md#the-mfa-quorum). Users who enter a code are asked to retry until the time in the
+    // finding has passed.
+    //
+    // A wait of more than a minute means that the clocks of most hosts were ahead and have been set back. The voters then wait until no
+    // code from that period can be replayed. To end the wait sooner, restart each voter.
+    "silent-voters",
+    // Only QUIC's smallest datagrams pass between two nodes. Usually a tunnel has a small MTU, or a firewall drops the ICMP messages that
+    // report the path MTU.
+    "small-datagrams",
+    // A peer has refused the local node, or the node has not reached a majority of `cluster.expect`. It
+    // [does not start alone](../operating/cluster.md#bootstrap-and-kubernetes) until you run `castor start-alone`.
+    "start-blocked",
+    // One of two timeouts is too short:
+    //
+    // - `http.idle_timeout` does not exceed the 60 s for which reverse proxies keep connections. The node closes connections that are still
+    //   in use.
+    // - `cluster.drain_timeout` is shorter than `http.request_timeout`. A stopping node aborts requests.
+    "timeouts",
+    // At most half of the nodes in `factors.voters` are running, or the list has a wrong name. TOTP codes and passkeys fail until the
+    // quorum is back, unless you [allow them without it](../concepts/availability.md#the-mfa-quorum-is-lost).
+    //
+    // If the voters are permanently lost, give the remaining nodes a new list. This needs no restart, so no user is logged out.
+    //
+    // 1. Make sure that the lost nodes stay off. With their old list, they would accept codes that have already been used at the other
+    //    nodes.
+    // 2. Put the list from the finding in `castor.toml` on every running node, and run `systemctl reload castor` there. The nodes vote
+    //    after a minute.
+    // 3. Give any replacement host the new list, too. Then [add voters one at a time](../operating/factors.md#the-mfa-quorum).
+    "too-few-voters",
+    // All nodes run the new release, and a rollback is still possible. Run `castor upgrade finish` to
+    // [complete the upgrade](../operating/cluster.md#rolling-upgrade).
+    "upgrade-open",
+    // The [`delegatedAuthenticationPolicy`](../operating/upstream.md#the-login-page) of a definition names an IdP that is not in
+    // `authn.upstream`. Or it allows neither a password nor a usable IdP, so that no user can log in. GitHub is not usable where
+    // `ssoEnabled` is `false`. Correct the definition, or [add the IdP](../operating/upstream.md#add-an-idp).
+    "upstream-definition",
+    // A directory has `bind_as` but no `bind_dn`, so Castor can look up its users only with their passwords. With `account = "required"`,
+    // these users cannot log in through the external IdP. With `account = "none"`, no user can, because any name might belong to a local
+    // account. Give Castor [a service account in the directory](../operating/directory.md).
+    "upstream-directory",
+    // A login at an [external IdP](../operating/upstream.md) has failed within the last hour, and none has succeeded since the nodes
+    // started. A wrong client secret is a common cause. The finding shows the last error, and clears with the first successful login.
+    "upstream-fails",
+    // Some nodes cannot fetch the metadata, discovery document or keys of an [external IdP](../operating/upstream.md), or have rejected
+    // them. The finding gives the reason. If it lists only some nodes, check their firewall and `outbound.ca_file`. A node that has an
+    // earlier copy [keeps using it](../operating/upstream.md#troubleshooting).
+    "upstream-metadata",
+    // A custom template lacks something. The finding gives the line to add.
+    //
+    // - `login.html` has no links to the external IdPs.
+    // - `signed_out.html` does not tell users that they are still logged in at the external IdP.
+    // - `login.html` does not ask for a passkey, although [passkeys](../operating/passkeys.md) are enabled.
+    "upstream-template",
+    // The [users file](../operating/users.md) differs between nodes, so some users can log in only on some nodes. Copy the correct file to
+    // all nodes.
+    "users-differ",
+    // The nodes run different releases. This is expected only during a [rolling upgrade](../operating/cluster.md#rolling-upgrade). Upgrade
+    // the remaining nodes.
+    "versions-differ",
+];

@@ -1,0 +1,83 @@
+//! Reads the metrics from their declarations, in which the name is directly followed by the help text.
+//!
+//! Does not ask a running node, which omits the metrics of unused features. `node/tests/node` checks the result against one.
+
+use std::collections::BTreeMap;
+
+use crate::generated::{Parts, add_row};
+use crate::layers::is_crate;
+use crate::source::{Hide, Repository, blank, literals};
+
+/// The row of each metric in the reference, by name.
+pub(crate) fn declared(repository: &Repository) -> BTreeMap<String, String> {
+    let mut rows = BTreeMap::new();
+    for file in repository.rust() {
+        let exposes = file.path.starts_with("node/") || file.path.starts_with("replication/src");
+        if !exposes || !file.is_production() {
+            continue;
+        }
+        let code = blank(file.production_text(), Hide::Comments);
+        let mut all = literals(&code);
+        while let Some((at, name)) = all.next() {
+            if !name.starts_with("castor_") || !name.chars().all(is_word) || is_crate(&name) {
+                continue;
+            }
+            let help = all.next().filter(|(help, _)| help.start - at.end < 40);
+            let (help_at, help) =
+                help.unwrap_or_else(|| panic!("{}: no help text follows {name}", file.path));
+            let before = code[..at.start].trim_end().trim_end_matches('(');
+            let callee = before.rsplit(|c| !is_word(c) && c != ':').next();
+            let callee = callee.unwrap_or_default();
+            let kind = if name.ends_with("_total") {
+                "counter"
+            } else if callee.to_lowercase().contains("histogram") {
+                "histogram"
+            } else {
+                "gauge"
+            };
+            let labels = labels(before, callee, &code[help_at.end..]).unwrap_or_default();
+            let row = format!("| `{name}{labels}` | {kind} | {help} |");
+            rows.insert(name, row);
+        }
+    }
+    rows
+}
+
+/// The name of a part is a list of prefixes. A metric goes to the part with its longest prefix.
+pub(crate) fn tables(repository: &Repository, names: &[&str]) -> Parts {
+    let mut parts = Parts::new();
+    for (name, row) in declared(repository) {
+        let prefixes = names
+            .iter()
+            .flat_map(|part| part.split_whitespace().map(move |prefix| (prefix, *part)));
+        let matching = prefixes.filter(|(prefix, _)| name["castor_".len()..].starts_with(prefix));
+        let longest = matching.max_by_key(|(prefix, _)| prefix.len());
+        let part = longest.map_or(name.as_str(), |(_, part)| part);
+        add_row(&mut parts, part, "| metric | type | meaning |", &row);
+    }
+    parts
+}
+
+/// The labels in braces. They follow the help text or its `Opts`, or stand in the local function that is called.
+fn labels(before: &str, callee: &str, after: &str) -> Option<String> {
+    fn first_list(code: &str) -> Option<&str> {
+        code.split_once("&[")?.1.split(']').next()
+    }
+    let next = after.trim_start_matches([',', ' ', '\n']);
+    let list = if next.starts_with('"') {
+        next.split([',', ')']).next()?
+    } else if next.starts_with("&[") || callee.ends_with("Opts::new") {
+        first_list(next)?
+    } else {
+        let starts = [format!("fn {callee}("), format!("let {callee} = |")];
+        let at = starts.iter().find_map(|start| before.rfind(start))?;
+        let indent = before[..at].rsplit('\n').next()?;
+        first_list(before[at..].split(&format!("\n{indent}}}")).next()?)?
+    };
+    let names: Vec<String> = literals(list).map(|(_, name)| name).collect();
+    (!names.is_empty()).then(|| format!("{{{}}}", names.join(",")))
+}
+
+fn is_word(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
