@@ -559,7 +559,7 @@ groups:
           description: "{{ or $labels.name $labels.instance }} is at {{ $value | humanizePercentage }} of its limit for files and connections."
           runbook_url: docs/reference/alerts.md#castoropenfilesnearlimit
 
-  - name: castor-users
+  - name: castor-people
     rules:
       ## Users or services get errors that the reverse proxy does not hide by retrying. The dashboard breaks down all errors by status.
       ##

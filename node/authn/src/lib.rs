@@ -421,9 +421,8 @@ impl Chain {
                             // directories | Rename one of the users
                             tracing::error!(
                                 handler = handler.name(),
-                                "a user cannot log in, because another user in an earlier \
-                                 directory or in the users file has the same user name: rename \
-                                 one of them, or choose another user_name"
+                                "a user cannot sign in, because another person in an earlier directory or in the users file has \
+                                 the same user name: rename one of them, or choose another user_name"
                             );
                             Decision::Rejected(Rejection::Ambiguous)
                         }

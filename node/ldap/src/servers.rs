@@ -141,7 +141,7 @@ impl Servers {
                 Err(error) => {
                     server.cannot_serve();
                     // Log reference: logins/directory
-                    tracing::warn!(%error, "an LDAP server is unavailable");
+                    tracing::warn!(%error, "a directory's server cannot be used");
                     failure.get_or_insert(error);
                 }
             }

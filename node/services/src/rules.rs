@@ -251,8 +251,7 @@ pub fn fit_into_session<'a>(user: &mut Principal, conditions: impl Iterator<Item
         tracing::warn!(
             person = user.id,
             attribute,
-            "this attribute is omitted: a user's attributes are limited to 32 KiB, because every \
-             session stores them"
+            "this attribute is left out: all attributes of a user can take 32 KiB, because every session carries them"
         );
         AuthenticationMut::of(user).add_unknown(Unknown {
             attribute,

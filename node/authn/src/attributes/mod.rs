@@ -335,7 +335,7 @@ impl Sources {
                     tracing::warn!(
                         source = source.name,
                         error,
-                        "a user is logging in without the attributes of this source"
+                        "a user signs in without the attributes of this source"
                     );
                     missing.push(source.describe_incomplete(false));
                 }
@@ -344,8 +344,7 @@ impl Sources {
                     tracing::error!(
                         source = source.name,
                         error,
-                        "an attribute source failed, so users cannot log in; set optional = true \
-                         to allow logins without it"
+                        "a source of attributes failed, so users cannot sign in; with optional = true they can"
                     );
                     return None;
                 }

@@ -480,7 +480,7 @@ fn warn_if_open_to_all(path: &Path) {
         // Log reference: files/permissions | The file's permissions are too open | Run `chmod` as the message says
         tracing::warn!(
             path = %path.display(),
-            "the users file is world-readable; set mode 0640"
+            "every user of this machine can read the users file; set mode 0640"
         );
     }
 }

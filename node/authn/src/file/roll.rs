@@ -109,8 +109,7 @@ impl Roll {
             Err(error) => {
                 let place = place.display();
                 // Log reference: files/state-folder | `node.state_folder` cannot be read or written | Make it writable for the service user
-                tracing::warn!(%place, %error, "cannot read the saved list of users, so changes \
-                    to the users file before this start are unknown");
+                tracing::warn!(%place, %error, "it is not known who was in the users file before this start");
             }
         }
         inside.place = Some(place);
@@ -231,8 +230,7 @@ impl Inside {
         let written = folder.transpose().map_err(Into::into);
         if let Err(error) = written.and_then(|_| files::write(place, text.as_bytes(), PRIVATE)) {
             // Log reference: files/state-folder
-            tracing::warn!(%error, "cannot save the list of users, so this node will not notice \
-                                    changes to the users file across a restart");
+            tracing::warn!(%error, "after a restart this node will not know who was in the users file");
         }
     }
 }

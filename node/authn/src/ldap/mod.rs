@@ -359,8 +359,7 @@ impl LdapAuthenticator {
                 tracing::error!(
                     directory = self.name,
                     attribute = self.user_name,
-                    "a user cannot log in: the attribute set as user_name in authn.ldap must have \
-                     exactly one value"
+                    "a user cannot sign in: the entry has no value, or several, in the attribute that user_name in authn.ldap names"
                 );
                 Verdict::Unavailable(format!(
                     "authn.ldap: the directory {}: the entry must have exactly one value in {}, \
@@ -419,7 +418,7 @@ impl Authenticator for LdapAuthenticator {
                 Err(error) => {
                     // Log reference: logins/directory | A directory does not respond | See
                     // [Directory](../operating/directory.md#troubleshooting)
-                    tracing::warn!(directory = self.name, %error, "cannot check a user's credentials");
+                    tracing::warn!(directory = self.name, %error, "a sign-in could not be decided");
                     Verdict::Unavailable(self.says(&error))
                 }
             }
@@ -490,7 +489,7 @@ impl Authenticator for LdapAuthenticator {
             match self.directory.knows(&composed(username)).await {
                 Ok(knows) => Some(knows),
                 Err(error) => {
-                    tracing::warn!(directory = self.name, %error, "cannot check a user's credentials");
+                    tracing::warn!(directory = self.name, %error, "a sign-in could not be decided");
                     None
                 }
             }

@@ -301,7 +301,7 @@ impl Throttle {
         }
         if let Err(error) = self.0.handle.forgive(vec![key]).await {
             // Log reference: logins/throttle
-            tracing::warn!(%error, "cannot reset the count of failures after a successful login");
+            tracing::warn!(%error, "failures before a success are not forgotten");
         }
     }
 
@@ -324,7 +324,7 @@ impl Attempt {
             throttle.0.lost.inc();
             // Log reference: logins/throttle | The node is overloaded | Check the
             // [rate limit metrics](authentication.md#rate-limit-metrics)
-            tracing::warn!(%error, "cannot count a failed login");
+            tracing::warn!(%error, "a failed sign-in is not counted");
         }
     }
 

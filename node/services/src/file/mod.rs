@@ -623,7 +623,7 @@ impl ServiceFolder {
             // Log reference: files/no-definitions | `services.folder` is empty, or is the wrong folder | Put service definitions in it
             tracing::warn!(
                 folder = %self.folder.display(),
-                "no service definition found: every service is refused"
+                "no service definition found: every application is refused"
             );
         }
         self.registry.replace(snapshot);
