@@ -10,10 +10,12 @@ use axum::body::HttpBody as _;
 use axum::extract::{DefaultBodyLimit, RawQuery, Request, State};
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn_with_state};
+use axum::response::IntoResponse as _;
 use axum::response::{Redirect, Response};
 use axum::routing::get;
 use tower::ServiceExt as _;
 
+use castor_ops::server::Peer;
 use castor_ops::server::{RequestMetrics, observe};
 use castor_sso::sign_in::request::{Respelt, identify, not_found};
 use castor_sso::sign_in::{Sso, assets, login};
@@ -80,9 +82,24 @@ async fn around(State(common): State<Common>, mut request: Request, next: Next) 
     if !request.body().is_end_stream() {
         common.body_limit.apply(&mut request);
     }
-    let response = identify(&common.sso, request, next).await;
+    let response = match is_plain_from_stranger(&common.sso, &request) {
+        true => (
+            StatusCode::FORBIDDEN,
+            "Plain HTTP is accepted only from http.trusted_proxies.\n",
+        )
+            .into_response(),
+        false => identify(&common.sso, request, next).await,
+    };
     observation.finish(&response);
     response
+}
+
+fn is_plain_from_stranger(sso: &Sso, request: &Request) -> bool {
+    let plain = request.extensions().get::<Peer>().filter(|peer| !peer.tls);
+    plain.and_then(Peer::ip).is_some_and(|ip| {
+        let http = &sso.config.load().http;
+        http.plain_from_proxies && !http.trusted_proxies.iter().any(|range| range.contains(ip))
+    })
 }
 
 /// The request with its path in the usual spelling, if there is one. The login form is accepted only at the exact path,

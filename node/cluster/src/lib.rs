@@ -2,6 +2,7 @@
 //!
 //! - [`documents`]: service definitions and settings that the cluster keeps itself
 //! - [`keys`]: the cluster's keys, changed while it runs, and the banned nodes
+//! - [`leave`]: lets a node leave the cluster when it stops
 //! - [`questions`]: what nodes ask each other
 //! - [`snapshot`]: keeps the sessions while the whole cluster is stopped
 //! - [`tickets`]: the interface to replication
@@ -9,6 +10,7 @@
 
 pub mod documents;
 pub mod keys;
+pub mod leave;
 pub mod questions;
 pub mod snapshot;
 #[doc(hidden)]

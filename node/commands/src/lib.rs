@@ -16,6 +16,7 @@ mod doctor;
 mod documents;
 mod drain;
 mod factors;
+mod health;
 pub mod http;
 mod import;
 mod keys;
@@ -39,6 +40,7 @@ mod source;
 mod status;
 mod table;
 mod throttle;
+mod token;
 mod upgrade;
 
 use std::process::ExitCode;
@@ -67,8 +69,11 @@ enum Command {
     Setup(setup::SetupArgs),
     Config(config::ConfigArgs),
     Pki(pki::PkiArgs),
+    Token(token::TokenArgs),
+    Join(token::JoinArgs),
     Keys(keys::KeysArgs),
     Status(status::StatusArgs),
+    Health(health::HealthArgs),
     Doctor(doctor::DoctorArgs),
     Capacity(capacity::CapacityArgs),
     Members(members::MembersArgs),
@@ -144,6 +149,9 @@ pub fn main(programs: Programs) -> ExitCode {
         Command::Setup(args) => setup::run(&args),
         Command::Config(args) => config::run(args),
         Command::Pki(args) => pki::run(&args),
+        Command::Token(args) => token::run(&args),
+        Command::Join(args) => token::join(&args),
+        Command::Health(args) => health::run(&args),
         Command::Keys(args) => keys::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Doctor(args) => doctor::run(&args),

@@ -109,7 +109,7 @@ struct RenewArgs {
     force: bool,
 }
 
-fn node_name(text: &str) -> Result<NodeName, String> {
+pub(super) fn node_name(text: &str) -> Result<NodeName, String> {
     NodeName::parse(text).map_err(|error| error.to_string())
 }
 
@@ -232,7 +232,7 @@ fn issue(args: &IssueArgs, force: bool, clock: &Clock) -> Done {
     ))
 }
 
-fn read_authority(dir: &Path) -> anyhow::Result<Authority> {
+pub(super) fn read_authority(dir: &Path) -> anyhow::Result<Authority> {
     let read = |name: &str| {
         let path = dir.join(name);
         castor_config::pem::read_text(&path)

@@ -161,11 +161,7 @@ impl AuthorityFiles {
 
     /// The certificates that hosts trust, the one that issues first.
     fn trusted(&self) -> anyhow::Result<Vec<String>> {
-        let text = read(&self.certificate)?;
-        let certificates = text.split_inclusive(END).filter(|part| part.contains(END));
-        Ok(certificates
-            .map(|part| format!("{}\n", part.trim()))
-            .collect())
+        Ok(split_certificates(&read(&self.certificate)?))
     }
 
     fn write_trusted(&self, certificates: &[String]) -> anyhow::Result<PathBuf> {
@@ -200,6 +196,14 @@ impl AuthorityFiles {
         }
         Ok(())
     }
+}
+
+/// The certificates of a PEM file, each as a text of its own.
+pub(super) fn split_certificates(pem: &str) -> Vec<String> {
+    let certificates = pem.split_inclusive(END).filter(|part| part.contains(END));
+    certificates
+        .map(|part| format!("{}\n", part.trim()))
+        .collect()
 }
 
 /// These certificates and another one, at the beginning or at the end.

@@ -1,5 +1,6 @@
 //! Where a command finds the configuration of a node.
 
+use std::path::Path;
 use std::path::PathBuf;
 
 use castor_config::clock::{Clock, Rng};
@@ -25,7 +26,7 @@ pub(super) struct ServeArgs {
 /// Configuration sources.
 #[derive(Clone, Debug, Args)]
 pub(super) struct SourceArgs {
-    /// Configuration file.
+    /// Configuration file. The default file may be missing if CASTOR_SECTION__SETTING variables are set.
     #[arg(long, value_name = "FILE", default_value = config::DEFAULT_FILE)]
     pub(super) config: PathBuf,
     /// Sets one setting, overriding the file and the environment. Can be repeated.
@@ -36,7 +37,14 @@ pub(super) struct SourceArgs {
 impl SourceArgs {
     /// The file, this process's environment and the options.
     pub(super) fn sources(self) -> Sources {
-        Sources::with_environment(Some(self.config), self.set)
+        let is_absent = self.config == Path::new(config::DEFAULT_FILE)
+            && self.config.try_exists().is_ok_and(|exists| !exists);
+        let mut sources = Sources::with_environment(Some(self.config), self.set);
+        // Without variables, a missing file is a mistake.
+        sources
+            .file
+            .take_if(|_| is_absent && !sources.env.is_empty());
+        sources
     }
 }
 

@@ -14,16 +14,18 @@ section! {
         name: String = "castor", Restart;
         /// UDP address for replication and gossip. `[::]` also accepts IPv4.
         listen: SocketAddr = "0.0.0.0:8445", Restart;
-        /// Address at which peers reach this node. Required if `cluster.seeds` is set and
-        /// `cluster.listen` is 0.0.0.0 or ::. It may be a host name whose IP address changes. If
-        /// the name resolves only to a local address, such as 127.0.1.1, the node advertises the
-        /// source address of its traffic to the peers instead.
+        /// Address at which peers reach this node. Defaults to `cluster.listen`, or, if that is
+        /// 0.0.0.0 or ::, to the local address that leads to the seeds. It may be a host name whose
+        /// IP address changes. If the name resolves only to a local address, such as 127.0.1.1, the
+        /// node advertises the source address of its traffic to the peers instead.
         advertise: Option<HostPort> = "", Restart;
         /// Nodes to contact in order to join the cluster. All nodes can use the same list, even if
         /// it includes their own address, or a single DNS name that resolves to all nodes. With an
         /// empty list, the node forms a single-node cluster until another node contacts it.
         seeds: Vec<HostPort> = "", Restart;
         /// PEM file with the certificate of the cluster CA. It may contain several CA certificates.
+        /// The node also reads `join-ca.pem` and `join-keyring` from the same directory if they
+        /// exist; `castor join` writes them.
         ca_file: PathBuf = "/etc/castor/pki/ca.pem", Restart;
         /// PEM file with this node's certificate. Changes to the file take effect without a
         /// restart.
@@ -46,6 +48,10 @@ section! {
         /// How long a stopping node may take to finish open requests and replicate its last
         /// changes.
         drain_timeout: Period = "15s" in "1s"..="10m", Restart;
+        /// Whether the node leaves the cluster when it stops after a complete drain, as if
+        /// `castor members remove` had been run. It rejoins when it starts again. Set it on nodes
+        /// that autoscaling removes. Nodes in `factors.voters` never leave.
+        leave_on_stop: bool = "false", Reload;
         /// How long a node may be unreachable before it is removed from the member list.
         forget_after: Period = "24h" in "1m"..="30d", Restart;
         /// Number of nodes, including the issuer, that store a service ticket and decide by quorum
@@ -58,7 +64,22 @@ section! {
     }
 }
 
+/// The names of the files that `castor join` writes beside `cluster.ca_file`.
+pub const JOIN_CA: &str = "join-ca.pem";
+/// See [`JOIN_CA`].
+pub const JOIN_KEYRING: &str = "join-keyring";
+
 impl Cluster {
+    /// The CAs of the join token. They have their own file, so that installing `ca_file` again does not cut off joined nodes.
+    pub fn join_ca_file(&self) -> PathBuf {
+        self.ca_file.with_file_name(JOIN_CA)
+    }
+
+    /// The join keys.
+    pub fn join_keyring_file(&self) -> PathBuf {
+        self.ca_file.with_file_name(JOIN_KEYRING)
+    }
+
     /// Notes values that do not fit together.
     pub(super) fn check(&self, reader: &mut Reader<'_>) {
         if !castor_proto::ids::is_cluster_name(&self.name) {
@@ -72,15 +93,6 @@ impl Cluster {
             reader.note_key(
                 "cluster.view_size",
                 "must be odd, so that there is always a majority; use 1, 3 or 5",
-            );
-        }
-        if self.advertise.is_none() && self.listen.ip().is_unspecified() && !self.seeds.is_empty() {
-            reader.note_key(
-                "cluster.advertise",
-                &format!(
-                    "must be the address at which the other nodes reach this one, because cluster.listen is {}",
-                    self.listen
-                ),
             );
         }
     }

@@ -70,6 +70,16 @@ pub fn must_be_new(paths: &[&Path], force: bool) -> anyhow::Result<()> {
 /// Writes `bytes` to `path` with `mode`: first to a temporary file next to it, which is then
 /// renamed.
 pub fn write(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
+    write_for_group(path, bytes, mode, None)
+}
+
+/// As [`write`](fn@write). If there is a `group`, the file gets it, and exactly `mode`, whatever the umask is.
+pub fn write_for_group(
+    path: &Path,
+    bytes: &[u8],
+    mode: u32,
+    group: Option<u32>,
+) -> anyhow::Result<()> {
     let shown = path.display();
     let Some(name) = path.file_name() else {
         bail!("{shown} is not the name of a file");
@@ -84,8 +94,12 @@ pub fn write(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
         .mode(mode)
         .open(&beside)
         .with_context(|| format!("cannot write {shown}"))?;
-    let written = file
-        .write_all(bytes)
+    let owned = group.map_or(Ok(()), |_| {
+        std::os::unix::fs::fchown(&file, None, group)?;
+        file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode))
+    });
+    let written = owned
+        .and_then(|()| file.write_all(bytes))
         .and_then(|()| file.sync_all())
         .and_then(|()| std::fs::rename(&beside, path));
     if written.is_err() {

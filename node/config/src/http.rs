@@ -9,7 +9,8 @@ section! {
     /// The HTTP listener for browsers and services.
     pub struct Http("http") {
         /// Listen address for requests from browsers and services. Without `http.tls.certificate`,
-        /// it must be a loopback address or a Unix socket. The socket has mode 0660 and belongs to
+        /// it must be a loopback address or a Unix socket, unless `http.plain_from_proxies` is set.
+        /// The socket has mode 0660 and belongs to
         /// the group that Castor runs as; the reverse proxy's user must be in that group.
         listen: Listen = "127.0.0.1:8443", Restart;
         /// Second listen address for the same requests, intended for nginx. It is open only while
@@ -27,6 +28,11 @@ section! {
         /// `X-Forwarded-Proto` and `http.request_id_header` from these addresses. A proxy that
         /// connects over a Unix socket is always trusted.
         trusted_proxies: Vec<Cidr> = "", Shared;
+        /// Allows `http.listen` without TLS on any address, for an ingress controller or a service
+        /// mesh that terminates TLS. Requests from addresses that are not in `http.trusted_proxies`
+        /// then get status 403. Passwords cross the network between the proxy and Castor in plain
+        /// text, unless that network encrypts them.
+        plain_from_proxies: bool = "false", Restart;
         /// Header in which the reverse proxy sends a request id. The proxy must overwrite the
         /// header in every request and keep the id when it retries, so that a retried validation
         /// gets the same response. If unset, every request gets a random id.
@@ -72,6 +78,10 @@ section! {
 impl Http {
     /// Notes values that do not fit together.
     pub(super) fn check(&self, reader: &mut Reader<'_>) {
+        let is_exposed = |listen: &Listen| !listen.is_local() && !self.plain_from_proxies;
+        if self.plain_from_proxies && self.trusted_proxies.is_empty() {
+            reader.note_key("http.plain_from_proxies", "would refuse every request; set http.trusted_proxies to the addresses of the reverse proxy");
+        }
         match (&self.tls.certificate, &self.tls.key) {
             (Some(_), None) => reader.note_key(
                 "http.tls.certificate",
@@ -81,7 +91,7 @@ impl Http {
                 "http.tls.key",
                 "needs its certificate; set http.tls.certificate",
             ),
-            (None, None) if !self.listen.is_local() => reader.note_key(
+            (None, None) if is_exposed(&self.listen) => reader.note_key(
                 "http.listen",
                 &format!(
                     "{} would serve plain HTTP on the network; set http.tls.certificate and \
@@ -96,7 +106,7 @@ impl Http {
                 "http.primary_listen",
                 "is the same as http.listen; choose another port, such as 8446",
             ),
-            Some(primary) if self.tls.certificate.is_none() && !primary.is_local() => reader
+            Some(primary) if self.tls.certificate.is_none() && is_exposed(primary) => reader
                 .note_key(
                     "http.primary_listen",
                     &format!(

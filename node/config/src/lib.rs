@@ -60,7 +60,7 @@ pub use async_recursion::async_recursion as boxed;
 pub use attributes::{AttributeSource, AttributeSources, Merge, SESSION_ATTRIBUTES_MAX};
 pub use audit::Audit;
 pub use authn::{Authn, AuthnFile, AuthnPassword, AuthnThrottle};
-pub use cluster::Cluster;
+pub use cluster::{Cluster, JOIN_CA, JOIN_KEYRING};
 pub use cluster_settings::{Settings, Shared, Unfit};
 pub use console::{Console, Operator};
 pub use duo::{DuoHost, FactorsDuo};
@@ -72,7 +72,7 @@ pub use live::Live;
 pub use log::Log;
 pub use logout::Logout;
 pub use mail::{HostName, Mail, MailSecurity, MailServer, Sender as MailSender};
-pub use node::Node;
+pub use node::{Node, host_node_name};
 pub use notice::{Moment, Note, WebNotice, WebNoticeText};
 pub use oidc::{Assigned, IgnoredClaim, Oidc};
 pub use ops::Ops;
@@ -95,6 +95,8 @@ use source::{Entry, Raw};
 /// The configuration file when `--config` is missing.
 pub const DEFAULT_FILE: &str = "/etc/castor/castor.toml";
 
+/// The environment variable that names the file of a join token.
+pub const TOKEN_FILE_VARIABLE: &str = "CASTOR_TOKEN_FILE";
 /// The administration socket when the configuration does not name one.
 pub const DEFAULT_ADMIN_SOCKET: &str = "/run/castor/admin.sock";
 
@@ -206,7 +208,9 @@ impl Config {
     /// The nodes that decide about one-time codes. A node without others decides alone.
     pub fn voters(&self) -> Vec<NodeName> {
         let voters = self.factors.voters.clone();
-        if voters.is_empty() && self.cluster.advertise.is_none() {
+        let cluster = &self.cluster;
+        let finds_address = cluster.listen.ip().is_unspecified() && !cluster.seeds.is_empty();
+        if voters.is_empty() && cluster.advertise.is_none() && !finds_address {
             return self.node.resolved_name().into_iter().collect();
         }
         voters

@@ -10,7 +10,8 @@ section! {
     /// This node.
     pub struct Node("node") {
         /// Name of this node. It must be unique in the cluster, stay the same across restarts, and
-        /// appear in the node's certificate. Defaults to the host name up to the first dot.
+        /// appear in the node's certificate. Defaults to the host name up to the first dot. A host
+        /// name of more than 32 characters is shortened, with a digest in its middle.
         name: Option<NodeName> = "", Restart;
         /// Zone (failure domain) of this node: a group of nodes that may fail together, such as
         /// those at one site. The nodes that decide on a service ticket are then chosen so that a
@@ -35,18 +36,7 @@ impl Node {
     ///
     /// What to configure when the host name cannot be a node name.
     pub fn resolved_name(&self) -> Result<NodeName, String> {
-        if let Some(name) = &self.name {
-            return Ok(name.clone());
-        }
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let label = host.trim().split('.').next().unwrap_or_default();
-        let label = label.to_ascii_lowercase();
-        NodeName::parse(&label).map_err(|_| {
-            format!(
-                "the host name {label:?} is not a valid node name; set it to 1 to 32 characters \
-                 from a-z, 0-9 and -"
-            )
-        })
+        self.name.clone().map_or_else(host_node_name, Ok)
     }
 
     /// Whether this is the node of a new demo, so that no earlier process can have voted on one-time codes (rule 23).
@@ -57,8 +47,37 @@ impl Node {
     }
 }
 
+/// The node name that follows from the host name.
+///
+/// # Errors
+///
+/// What to configure when the host name cannot be a node name.
+pub fn host_node_name() -> Result<NodeName, String> {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let label = host.trim().split('.').next().unwrap_or_default();
+    let label = label.to_ascii_lowercase();
+    NodeName::parse(&shorten(&label)).map_err(|_| {
+        format!("the host name {label:?} is not a valid node name; set it to 1 to 32 characters from a-z, 0-9 and -")
+    })
+}
+
+/// Keeps the beginning and the end, by which operators tell pods apart.
+fn shorten(label: &str) -> String {
+    let tail = label.len().saturating_sub(8);
+    match (label.get(..16), label.get(tail..)) {
+        (Some(head), Some(tail)) if label.len() > 32 => {
+            format!(
+                "{head}-{:.6}-{tail}",
+                blake3::hash(label.as_bytes()).to_hex().as_str()
+            )
+        }
+        _ => label.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use super::{NodeName, shorten};
     use crate as config;
     use crate::Sources;
 
@@ -72,5 +91,19 @@ mod tests {
         assert!(node.is_of_new_demo());
         std::fs::create_dir(folder.path().join("documents")).unwrap();
         assert!(!node.is_of_new_demo());
+    }
+
+    #[test]
+    fn long_pod_names_become_distinct_node_names() {
+        let names = ["production", "staging"]
+            .map(|stage| shorten(&format!("university-login-{stage}-castor-server-12")));
+        assert_ne!(names[0], names[1]);
+        for name in names {
+            assert!(
+                NodeName::parse(&name).is_ok() && name.ends_with("erver-12"),
+                "{name}"
+            );
+        }
+        assert_eq!(shorten(&"a".repeat(32)), "a".repeat(32));
     }
 }

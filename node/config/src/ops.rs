@@ -13,8 +13,8 @@ section! {
         /// endpoints, over plain HTTP. Without a token, they are read-only and expose no personal
         /// data.
         listen: Listen = "127.0.0.1:8444", Restart;
-        /// IP addresses that may use the operations listener, in addition to loopback. Other
-        /// clients get status 403.
+        /// IP addresses that may use the operations listener, in addition to 127.0.0.1 and ::1.
+        /// Other clients get status 403, except at `/live`, `/ready` and `/started`.
         allow: Vec<Cidr> = "", Reload;
         /// Bearer token for the administration API and the protected actuator endpoints on the
         /// operations listener. If unset, they are available only on the administration socket. If

@@ -220,8 +220,8 @@ fn what_does_not_fit_together_is_refused() {
         ("[audit]\noutput = \"file\"\n", "audit.file"),
         ("[tickets.tgt]\nidle = \"9h\"\n", "tickets.tgt.max_life"),
         (
-            "[cluster]\nseeds = [\"a.example:8445\"]\n",
-            "cluster.advertise",
+            "[http]\nplain_from_proxies = true\n",
+            "http.trusted_proxies",
         ),
         (
             "[http]\npublic_url = \"https://a.example/sso\"\n",

@@ -1,6 +1,6 @@
 //! The operations listener: health, metrics and status, read-only and without personal data.
 //!
-//! Only loopback, Unix sockets and the addresses in `ops.allow` get an answer. Requests that change
+//! Only loopback, Unix sockets and the addresses in `ops.allow` get an answer, except from the probes. Requests that change
 //! state or show sessions go to the administration socket instead.
 
 use std::sync::Arc;
@@ -142,23 +142,27 @@ struct Ops {
     config: Live,
 }
 
-/// All routes of the operations listener, including `more`, for allowed addresses only.
+/// All routes of the operations listener, including `more`. The probes answer everybody, because a chart cannot know the
+/// kubelet's address. All others are for allowed addresses only.
 pub fn router(health: &Health, metrics: &Metrics, config: &Live, more: Router) -> Router {
     let ops = Ops {
         health: health.clone(),
         metrics: metrics.clone(),
         config: config.clone(),
     };
-    Router::new()
+    let probes = Router::new()
         .route("/live", get(|| async { word(StatusCode::OK, "live") }))
         .route("/ready", get(ready))
-        .route("/primary", get(primary))
         .route("/started", get(started))
+        .with_state(ops.clone());
+    let guarded = Router::new()
+        .route("/primary", get(primary))
         .route("/metrics", get(metrics_page))
         .route("/status", get(status))
         .with_state(ops.clone())
         .merge(more)
-        .layer(axum::middleware::from_fn_with_state(ops, allowed))
+        .layer(axum::middleware::from_fn_with_state(ops, allowed));
+    probes.merge(guarded)
 }
 
 /// Refuses addresses that are neither local nor in `ops.allow`.
@@ -348,10 +352,21 @@ mod tests {
             gid: 0,
             pid: None,
         });
-        for path in [
-            "/live", "/ready", "/started", "/metrics", "/status", "/none",
-        ] {
-            for peer in [from("192.0.2.1"), from("2001:db8::1"), None] {
+        for probe in ["/live", "/ready", "/started"] {
+            assert_ne!(
+                ask(&fixture.router, from("192.0.2.1"), probe).await.0,
+                403,
+                "{probe}"
+            );
+        }
+        for path in ["/primary", "/metrics", "/status", "/none"] {
+            // The sidecar of Istio connects from 127.0.0.6.
+            for peer in [
+                from("192.0.2.1"),
+                from("2001:db8::1"),
+                from("127.0.0.6"),
+                None,
+            ] {
                 assert_eq!(ask(&fixture.router, peer, path).await.0, 403, "{path}");
             }
             for peer in [
@@ -374,11 +389,11 @@ mod tests {
         .allow;
         fixture.config.store(config);
         assert_eq!(
-            ask(&fixture.router, from("192.0.2.1"), "/live").await.0,
+            ask(&fixture.router, from("192.0.2.1"), "/status").await.0,
             200
         );
         assert_eq!(
-            ask(&fixture.router, from("192.0.3.1"), "/live").await.0,
+            ask(&fixture.router, from("192.0.3.1"), "/status").await.0,
             403
         );
     }

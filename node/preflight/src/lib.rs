@@ -420,7 +420,12 @@ fn identity(config: &Cluster, node: &NodeName, clock: &Clock) -> Result<NodeIden
     let read = |key, path: &Path| read_pem(key, path).map_err(|says| Problem::about(says, [path]));
     let certificate = read("cluster.certificate", &config.certificate)?;
     let key = read("cluster.key", &config.key)?;
-    let authority = read("cluster.ca_file", &config.ca_file)?;
+    let mut authority = read("cluster.ca_file", &config.ca_file)?;
+    // If it is unknown whether the file exists, reading it says why.
+    if config.join_ca_file().try_exists().unwrap_or(true) {
+        authority.push('\n');
+        authority.push_str(&read("cluster.ca_file", &config.join_ca_file())?);
+    }
     let pem = IdentityPem {
         certificate: certificate.as_bytes(),
         key: key.as_bytes(),

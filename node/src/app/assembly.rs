@@ -60,6 +60,7 @@ impl Assembly {
         } = self;
         let votes = shared.questions.clone().map(|questions| {
             vote_recovery::answer(&questions, &shared.handle);
+            castor_cluster::leave::answer(&questions, &shared.handle);
             questions.open();
             tokio::spawn(vote_recovery::follow(questions, shared.handle.clone()))
         });

@@ -28,6 +28,7 @@ use castor_proto::version::CURRENT;
 use castor_replication::driver::Handle;
 use tokio::task::JoinHandle;
 
+use castor_cluster::questions::Questions;
 use castor_cluster::snapshot::Snapshots;
 use castor_config::clock::{self, Clock, Rng};
 use castor_config::{Http, Listen, Live};
@@ -100,6 +101,7 @@ pub struct App {
     reloader: Arc<Reloader>,
     changes: Changes,
     snapshots: Snapshots,
+    questions: Option<Questions>,
     recorder: Option<Recorder>,
     tasks: Vec<JoinHandle<()>>,
     http: Running,
@@ -185,6 +187,7 @@ impl App {
                 server::run(listener, routers.help_desk, options)
             }),
             snapshots: shared.snapshots,
+            questions: shared.questions,
             recorder: shared.recorder,
             live: shared.live,
             handle: shared.handle,
@@ -264,7 +267,10 @@ impl App {
         let began = clock::monotonic();
         let mut progress = self.handle.progress();
         let drained = progress.wait_for(|progress| progress.drained);
-        if tokio::time::timeout(limit, drained).await.is_err() {
+        let is_drained = tokio::time::timeout(limit, drained).await.is_ok();
+        if is_drained {
+            self.leave_if_wanted().await;
+        } else {
             // Log reference: listeners/drain | Requests took longer than `cluster.drain_timeout` | Raise it, together with `TimeoutStopSec`
             tracing::warn!(?limit, "the drain did not finish in time");
         }
@@ -302,6 +308,18 @@ impl App {
         self.replica.stop(LAST_GRACE).await;
         self.audit.flush(Duration::from_secs(2));
         tracing::info!("stopped");
+    }
+
+    /// Voters stay members, because the MFA quorum depends on them. So do all nodes when the whole cluster stops.
+    async fn leave_if_wanted(&self) {
+        let config = self.live.load_full();
+        let is_voter = config.voters().contains(self.handle.node());
+        let is_wanted =
+            config.cluster.leave_on_stop && !is_voter && !self.snapshots.is_asked().await;
+        if let Some(questions) = self.questions.as_ref().filter(|_| is_wanted) {
+            let confirmed = castor_cluster::leave::announce(questions).await;
+            tracing::info!(confirmed, "leaving the cluster");
+        }
     }
 }
 

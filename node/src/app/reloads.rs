@@ -29,6 +29,14 @@ pub(super) fn reloader(checked: &Checked, shared: &Shared) -> Reloader {
     });
     http_certificate(&mut reloader, shared);
     cluster_certificate(&mut reloader, checked.node.clone(), shared);
+    let (keys, join_keys) = (
+        shared.keys.clone(),
+        shared.live.load().cluster.join_keyring_file(),
+    );
+    reloader.add("join keys", [join_keys], move || {
+        keys.reload_join_keys()
+            .map_err(|error| format!("{error:#}"))
+    });
     outbound_trust(&mut reloader, shared);
     upstreams(&mut reloader, shared);
 
@@ -155,7 +163,13 @@ fn cluster_certificate(reloader: &mut Reloader, node: NodeName, shared: &Shared)
     );
     let files = {
         let cluster = &live.load().cluster;
-        [&cluster.certificate, &cluster.key, &cluster.ca_file].map(PathBuf::clone)
+        [
+            &cluster.certificate,
+            &cluster.key,
+            &cluster.ca_file,
+            &cluster.join_ca_file(),
+        ]
+        .map(PathBuf::clone)
     };
     let inputs = files.clone();
     // A new identity makes the node reconnect to its peers, so the same one is not set again.

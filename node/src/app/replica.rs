@@ -20,6 +20,16 @@ use castor_preflight::Checked;
 /// How often the node looks up its own name, once a second: in a container platform the name may appear only after the
 /// start.
 const ADVERTISE_TRIES: usize = 10;
+/// How long the start waits for the addresses of the seeds, to find its own.
+const SEEDS_LOOK_UP: Duration = Duration::from_secs(2);
+/// Addresses that are reserved for documentation, so only a default route leads there. Nothing is sent to them.
+const DEFAULT_ROUTES: [SocketAddr; 2] = [
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9),
+    SocketAddr::new(
+        IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
+        9,
+    ),
+];
 
 /// A running replica.
 #[derive(Debug)]
@@ -109,7 +119,7 @@ pub fn plan(
     let (mut net, parts) =
         planned.map_err(|error| AppError::failed(format!("no randomness: {error}")))?;
     // Before anybody can call.
-    net.board.set_banned(checked.keys.banned());
+    checked.keys.set_admission(&net.board, &checked.node);
     let named = config.cluster.advertise.as_ref();
     let named = named.filter(|advertise| advertise.address().is_none());
     net.advertise_name = named.map(ToString::to_string);
@@ -170,13 +180,10 @@ pub(super) fn tuning(config: &Config) -> Tuning {
 async fn advertised(config: &Config) -> Result<SocketAddr, AppError> {
     let listen = config.cluster.listen;
     let Some(advertise) = &config.cluster.advertise else {
-        // Without `advertise` the node has no peers, so any address will do.
-        let ip = match listen.ip() {
-            IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
-            ip => ip,
-        };
-        return Ok(SocketAddr::new(ip, listen.port()));
+        return Ok(SocketAddr::new(
+            default_address(config).await,
+            listen.port(),
+        ));
     };
     if let Some(address) = advertise.address() {
         return Ok(address);
@@ -199,6 +206,39 @@ async fn advertised(config: &Config) -> Result<SocketAddr, AppError> {
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
+}
+
+/// The listen address, or else the local address that leads to the seeds. The network corrects a loopback address when a peer is met.
+async fn default_address(config: &Config) -> IpAddr {
+    let (listen, seeds) = (config.cluster.listen, &config.cluster.seeds);
+    let loopback: IpAddr = match listen.ip() {
+        IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+        ip => return ip,
+    };
+    if seeds.is_empty() {
+        return loopback;
+    }
+    let mut found = Vec::new();
+    let look_up = async {
+        for seed in seeds {
+            found.extend(
+                tokio::net::lookup_host(seed.to_string())
+                    .await
+                    .into_iter()
+                    .flatten(),
+            );
+        }
+    };
+    let _ = tokio::time::timeout(SEEDS_LOOK_UP, look_up).await;
+    // The name of the seeds may not exist before this pod does.
+    let targets = driver::fitting(listen, &found)
+        .into_iter()
+        .chain(DEFAULT_ROUTES);
+    let mut targets = targets.filter(|target| target.is_ipv4() || listen.is_ipv6());
+    targets
+        .find_map(|target| driver::source_for(target).ok())
+        .unwrap_or(loopback)
 }
 
 /// The seeds without this node, so that it does not wait for its own answer.

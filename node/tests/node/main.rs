@@ -13,6 +13,7 @@ mod actuator;
 mod capacity;
 mod federation;
 mod help_desk;
+mod join;
 mod lists;
 mod mistakes;
 mod stored;

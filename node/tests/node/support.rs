@@ -129,6 +129,12 @@ impl House {
             );
             self.write(&format!("{name}/castor.toml"), &text);
         }
+        self.configured(name)
+    }
+
+    /// A node whose folder has its configuration.
+    pub(crate) fn configured(&self, name: &str) -> Plan {
+        let folder = self.shown(name);
         Plan {
             config: format!("{folder}/castor.toml"),
             log: format!(

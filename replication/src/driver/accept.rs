@@ -212,14 +212,17 @@ async fn judge(
             address: shared.advertise().to_string(),
         });
     }
-    if shared.registry().is_banned(&member.node) {
+    let joined_at = certificate.joined_at(&shared.cluster);
+    if shared.registry().bans().refuses(&member.node, joined_at) {
         return Err(Refusal::Banned);
     }
     let ours = shared.wire();
     let wire = ours.negotiate(hello.wire);
     let wire = wire.ok_or(Refusal::NoCommonVersion(ours))?;
     let ring = shared.ring.load();
-    if !hello.keys.iter().any(|id| ring.get(KeyId(*id)).is_some()) {
+    let join_keys = shared.config.board.join_keys();
+    let is_common = |id: KeyId| ring.get(id).is_some() || join_keys.contains(&id);
+    if !hello.keys.iter().any(|id| is_common(KeyId(*id))) {
         return Err(Refusal::NoCommonKey);
     }
     // Every other release takes newer keys from gossip.
@@ -246,6 +249,7 @@ async fn judge(
         key,
         link,
         advertise,
+        joined_at,
     })
 }
 

@@ -68,7 +68,10 @@ pub(super) fn show_to(shared: &Shared, peer: SocketAddr, reached_at: Option<IpAd
 }
 
 /// The address from which this host sends to another one. This sends nothing.
-fn source_for(peer: SocketAddr) -> std::io::Result<IpAddr> {
+///
+/// # Errors
+/// There is no route.
+pub fn source_for(peer: SocketAddr) -> std::io::Result<IpAddr> {
     let any: IpAddr = match peer {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),

@@ -4,13 +4,16 @@
 //! within a second, also one that starts later; they outlast a restart of the network in the same process; older
 //! releases ignore them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use castor_proto::ids::NodeName;
+use castor_proto::ids::WallMs;
+use castor_proto::seal::KeyId;
 use chitchat::NodeState;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::bans::Bans;
 use super::gossip_keys::{self, BadKeyValue};
 use super::unreachable::UnreachableSeed;
 
@@ -40,7 +43,9 @@ pub struct Question {
 pub struct Board {
     own: watch::Sender<Notes>,
     others: watch::Sender<BTreeMap<NodeName, Notes>>,
-    banned: watch::Sender<BTreeSet<NodeName>>,
+    banned: watch::Sender<Bans>,
+    joined: watch::Sender<BTreeMap<NodeName, WallMs>>,
+    join_keys: watch::Sender<Vec<KeyId>>,
     seeds: watch::Sender<Vec<UnreachableSeed>>,
     questions: mpsc::Sender<Question>,
     asked: Mutex<Option<mpsc::Receiver<Question>>>,
@@ -52,7 +57,9 @@ impl Default for Board {
         Self {
             own: watch::channel(Notes::new()).0,
             others: watch::channel(BTreeMap::new()).0,
-            banned: watch::channel(BTreeSet::new()).0,
+            banned: watch::Sender::default(),
+            joined: watch::Sender::default(),
+            join_keys: watch::Sender::default(),
             seeds: watch::channel(Vec::new()).0,
             questions,
             asked: Mutex::new(Some(asked)),
@@ -86,8 +93,26 @@ impl Board {
     }
 
     /// Refuses these nodes from now on and closes their links; lets in all others.
-    pub fn set_banned(&self, nodes: BTreeSet<NodeName>) {
-        self.banned.send_replace(nodes);
+    pub fn set_banned(&self, bans: Bans) {
+        self.banned.send_replace(bans);
+    }
+
+    /// When a join token made the certificate with which this peer last linked; `None` if none did.
+    pub fn joined_at(&self, node: &NodeName) -> Option<WallMs> {
+        self.joined.borrow().get(node).copied()
+    }
+
+    /// Links with peers that have one of these keys, even if they have no key of the ring. They then get the ring from the notes.
+    pub fn set_join_keys(&self, keys: Vec<KeyId>) {
+        self.join_keys.send_replace(keys);
+    }
+
+    pub(super) fn join_keys(&self) -> Vec<KeyId> {
+        self.join_keys.borrow().clone()
+    }
+
+    pub(super) fn set_joined(&self, peers: BTreeMap<NodeName, WallMs>) {
+        self.joined.send_replace(peers);
     }
 
     /// The notes of this node, of all parts of the application.
@@ -114,7 +139,7 @@ impl Board {
         &self.questions
     }
 
-    pub(super) fn banned(&self) -> watch::Receiver<BTreeSet<NodeName>> {
+    pub(super) fn banned(&self) -> watch::Receiver<Bans> {
         self.banned.subscribe()
     }
 

@@ -325,7 +325,7 @@ impl Caller {
             };
             let node = dialled.node(&self.shared.cluster);
             // Its answer must not count: it could stop this node by calling it banned.
-            let banned = |node: &NodeName| self.shared.registry().is_banned(node);
+            let banned = |node: &NodeName| dialled.is_banned(&self.shared, node);
             if node.as_ref().is_some_and(banned) {
                 return Err(Miss::Banned);
             }

@@ -12,6 +12,8 @@ use castor_proto::codec;
 use castor_proto::frame::{self, FrameKind};
 use castor_proto::hello::{Accepted, Hello, HelloAnswer, Refusal};
 use castor_proto::ids::{Member, NodeName};
+use castor_proto::limits::KEYS_MAX;
+use castor_proto::seal::KeyEntry;
 use castor_proto::seal::{LinkSecret, NodeSigner};
 use castor_proto::version::{VersionRange, WireVersion};
 use quinn::Connection;
@@ -104,9 +106,15 @@ pub(super) struct Dialled {
 impl Dialled {
     /// The node that the certificate at the other end was issued for.
     pub(super) fn node(&self, cluster: &str) -> Option<NodeName> {
-        let suffix = format!(".node.{}", cluster_host(cluster));
-        let mut names = self.certificate.names.iter();
-        NodeName::parse(names.find_map(|name| name.strip_suffix(&suffix))?).ok()
+        NodeName::parse(self.certificate.node_names(cluster).next()?).ok()
+    }
+
+    /// Whether a ban refuses the certificate at the other end, if it is that of this node.
+    pub(super) fn is_banned(&self, shared: &Shared, node: &NodeName) -> bool {
+        shared
+            .registry()
+            .bans()
+            .refuses(node, self.certificate.joined_at(&shared.cluster))
     }
 }
 
@@ -172,12 +180,14 @@ async fn ask(shared: &Shared, connection: &Connection) -> Result<HelloAnswer, Mi
 }
 
 fn own_hello(shared: &Shared) -> Hello {
+    let mut keys = shared.config.board.join_keys();
+    keys.extend(shared.ring.load().iter().map(KeyEntry::id));
     Hello {
         cluster: shared.cluster_tag,
         node: shared.me.node.clone(),
         incarnation: shared.me.incarnation,
         wire: shared.wire(),
-        keys: shared.ring.load().iter().map(|key| key.id().0).collect(),
+        keys: keys.iter().take(KEYS_MAX).map(|id| id.0).collect(),
         advertise: shared.advertise().to_string(),
         phase: *shared.phase.borrow(),
     }
@@ -198,7 +208,7 @@ async fn judge(
             "the certificate was not issued for the name in the answer",
         ));
     }
-    if shared.registry().is_banned(&accepted.node) {
+    if dialled.is_banned(shared, &accepted.node) {
         return Err(Miss::Banned);
     }
     let key = dialled.certificate.ed25519;
@@ -233,6 +243,7 @@ async fn judge(
             wire,
             key,
             link: dialled.link,
+            joined_at: dialled.certificate.joined_at(&shared.cluster),
             advertise: accepted.advertise.parse().unwrap_or(dialled.address),
         },
         queues,

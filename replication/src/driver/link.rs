@@ -100,6 +100,7 @@ async fn follow(
         let known = shared
             .registry()
             .link_up(&member, up.peer.advertise, outgoing);
+        shared.config.board.set_joined(shared.registry().joined());
         if !known || !listen(shared, &up) {
             // Log reference: cluster/too-many-nodes | The cluster has seen too many node names | Remove retired nodes with
             // `castor members remove`

@@ -91,7 +91,13 @@ impl Members {
                     self.shared.registry().set_banned(&banned);
                     self.look(&mut live).await;
                 }
-                Some(address) = self.greetings.recv() => greet(library, address),
+                Some(address) = self.greetings.recv() => {
+                    greet(library, address);
+                    // The new link may be that of the successor of a banned node.
+                    if !self.shared.registry().bans().is_empty() {
+                        self.look(&mut live).await;
+                    }
+                }
                 _ = review.tick() => {
                     let forgotten = self.forget_gone();
                     if self.forget_removed().await || forgotten {
@@ -108,8 +114,8 @@ impl Members {
         let picture = live.borrow_and_update().clone();
         self.removed = removals::published(picture.values());
         let others = picture.iter().filter_map(|(id, state)| {
-            let node = NodeName::parse(&id.node_id).ok()?;
-            self.is_other(&node).then_some((node, state))
+            let member = member_of(id, state)?.member;
+            self.is_other(&member).then_some((member.node, state))
         });
         self.shared.config.board.hear(others);
         let different = self.update(&picture);
@@ -119,9 +125,9 @@ impl Members {
         self.call_all();
     }
 
-    /// Whether this is the name of another node that may be a member.
-    fn is_other(&self, node: &NodeName) -> bool {
-        *node != self.shared.me.node && !self.shared.registry().is_banned(node)
+    /// Whether this is the process of another node that may be a member.
+    fn is_other(&self, member: &Member) -> bool {
+        member.node != self.shared.me.node && !self.shared.registry().is_banned(member)
     }
 
     async fn tell(&self) {
@@ -149,7 +155,7 @@ impl Members {
             let Some(member) = member_of(id, state) else {
                 continue;
             };
-            if !self.is_other(&member.member.node) {
+            if !self.is_other(&member.member) {
                 continue;
             }
             let known = self.seen.get(&member.member.node);
@@ -229,11 +235,10 @@ impl Members {
 
     fn forget_banned(&mut self) {
         let registry = self.shared.registry();
-        self.banned
-            .retain(|member| registry.is_banned(&member.node));
+        self.banned.retain(|member| registry.is_banned(member));
         let banned = &mut self.banned;
-        self.seen.retain(|node, info| {
-            let stays = !registry.is_banned(node);
+        self.seen.retain(|_, info| {
+            let stays = !registry.is_banned(&info.member);
             if !stays {
                 banned.insert(info.member.clone());
             }

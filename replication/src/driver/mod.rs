@@ -14,7 +14,8 @@
 
 mod accept;
 mod advertise;
-pub mod board;
+pub mod bans;
+mod board;
 mod carrier;
 mod clock;
 pub mod config;
@@ -71,7 +72,8 @@ use castor_proto::seal::keyring::KeyRing;
 use prometheus::Registry;
 use tokio::sync::mpsc;
 
-pub use advertise::fitting;
+pub use advertise::{fitting, source_for};
+pub use bans::Bans;
 pub use board::{Board, Notes, Question, of_part};
 pub use clock::{Clock, entropy, wall_ms};
 pub use config::NetworkConfig;

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use castor_proto::ids::WallMs;
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::limits::MEMBERS_MAX;
 use castor_proto::message::Lane;
@@ -19,6 +20,7 @@ use quinn::Connection;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 
+use super::bans::Bans;
 use super::clock;
 use super::queue::LaneQueue;
 use super::quic::CODE_REFUSED;
@@ -36,6 +38,8 @@ pub(super) struct Party {
     pub(super) key: PublicKey,
     pub(super) link: LinkSecret,
     pub(super) advertise: SocketAddr,
+    /// When a join token made its certificate.
+    pub(super) joined_at: Option<WallMs>,
 }
 
 /// A connection after the hello, on which this node speaks.
@@ -109,6 +113,8 @@ pub(super) struct Peer {
     pub(super) outgoing: Option<Outgoing>,
     /// Whether the event loop knows of the link.
     reported: bool,
+    /// [`Party::joined_at`] of its last link.
+    joined_at: Option<WallMs>,
     pub(super) incoming: Option<Incoming>,
     pub(super) guard: Arc<Mutex<ReplayGuard>>,
 }
@@ -120,6 +126,7 @@ impl Peer {
             advertise,
             outgoing: None,
             reported: false,
+            joined_at: None,
             incoming: None,
             guard: Arc::default(),
         }
@@ -154,7 +161,7 @@ struct Mention {
 /// Everything known about peers and where they are.
 pub(super) struct Registry {
     peers: BTreeMap<NodeName, Peer>,
-    banned: BTreeSet<NodeName>,
+    banned: Bans,
     restarts: Restarts,
     /// Nodes to which a task of this node says hello, or has made a link.
     greeted: BTreeSet<NodeName>,
@@ -176,7 +183,7 @@ impl Default for Registry {
     fn default() -> Self {
         Self {
             peers: BTreeMap::new(),
-            banned: BTreeSet::new(),
+            banned: Bans::default(),
             restarts: Restarts::default(),
             greeted: BTreeSet::new(),
             addresses: HashMap::new(),
@@ -287,6 +294,7 @@ impl Registry {
         let Some(peer) = self.entry(member, at) else {
             return false;
         };
+        peer.joined_at = link.peer.joined_at;
         peer.outgoing = Some(link);
         self.count_links();
         true
@@ -336,7 +344,7 @@ impl Registry {
     /// Whether this process still has its name here and is not banned.
     pub(super) fn is_welcome(&self, member: &Member) -> bool {
         let peer = self.peers.get(&member.node);
-        !self.is_banned(&member.node) && peer.is_some_and(|peer| peer.member == *member)
+        !self.is_banned(member) && peer.is_some_and(|peer| peer.member == *member)
     }
 
     /// Forgets a link that a peer made.
@@ -401,12 +409,30 @@ impl Registry {
             .send_if_modified(|links| std::mem::replace(links, up) != up);
     }
 
-    pub(super) fn is_banned(&self, node: &NodeName) -> bool {
-        self.banned.contains(node)
+    pub(super) fn bans(&self) -> &Bans {
+        &self.banned
+    }
+
+    /// Whether this process is banned. Under a banned name, only one that has linked with a later certificate is not.
+    pub(super) fn is_banned(&self, member: &Member) -> bool {
+        let peer = self
+            .peers
+            .get(&member.node)
+            .filter(|peer| peer.member == *member);
+        self.banned
+            .refuses(&member.node, peer.and_then(|peer| peer.joined_at))
+    }
+
+    /// The peers whose certificates a join token made, with the time.
+    pub(super) fn joined(&self) -> BTreeMap<NodeName, WallMs> {
+        let peers = self.peers.iter();
+        peers
+            .filter_map(|(node, peer)| Some((node.clone(), peer.joined_at?)))
+            .collect()
     }
 
     /// A registry that refuses these nodes.
-    pub(super) fn without(banned: &BTreeSet<NodeName>) -> Self {
+    pub(super) fn without(banned: &Bans) -> Self {
         Self {
             banned: banned.clone(),
             ..Self::default()
@@ -414,13 +440,13 @@ impl Registry {
     }
 
     /// Refuses these nodes, and no others, from now on.
-    pub(super) fn set_banned(&mut self, nodes: &BTreeSet<NodeName>) {
-        self.banned.clone_from(nodes);
-        for connection in nodes
-            .iter()
-            .filter_map(|node| self.peers.get(node))
-            .flat_map(Peer::open)
-        {
+    pub(super) fn set_banned(&mut self, bans: &Bans) {
+        self.banned.clone_from(bans);
+        let banned = self
+            .peers
+            .values()
+            .filter(|peer| self.is_banned(&peer.member));
+        for connection in banned.flat_map(Peer::open) {
             connection.close(CODE_REFUSED, b"banned");
         }
     }

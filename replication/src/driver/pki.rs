@@ -14,7 +14,7 @@ use rcgen::{
     PKCS_ECDSA_P256_SHA256, PKCS_ED25519, SanType, SignatureAlgorithm, date_time_ymd,
 };
 
-use crate::driver::tls::{cluster_host, node_host};
+use crate::driver::tls::{cluster_host, joined_host, node_host};
 
 /// Certificates are valid from this long before their creation, for hosts whose clocks are behind.
 const BACKDATE_MS: u64 = 3_600_000;
@@ -148,10 +148,19 @@ impl Authority {
     /// The library's error.
     pub fn issue_node(&self, node: &NodeName, now: WallMs, days: u64) -> Result<Pem, PkiError> {
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
-        self.sign_node(&key, node, now, days)
+        self.sign_node(&key, node, None, now, days)
     }
 
-    /// The same for a key that exists.
+    /// The same for a join token. The certificate records `now`, so that a ban refuses it only if the ban is later.
+    ///
+    /// # Errors
+    /// The library's error.
+    pub fn issue_joined(&self, node: &NodeName, now: WallMs, days: u64) -> Result<Pem, PkiError> {
+        let key = KeyPair::generate_for(&PKCS_ED25519)?;
+        self.sign_node(&key, node, Some(joined_host(&self.name, now)), now, days)
+    }
+
+    /// As [`Self::issue_node`], for a key that exists.
     ///
     /// # Errors
     /// [`PkiError::Key`], or the library's error.
@@ -163,17 +172,19 @@ impl Authority {
         days: u64,
     ) -> Result<Pem, PkiError> {
         let key = KeyPair::from_pem(key).map_err(PkiError::Key)?;
-        self.sign_node(&key, node, now, days)
+        self.sign_node(&key, node, None, now, days)
     }
 
     fn sign_node(
         &self,
         key: &KeyPair,
         node: &NodeName,
+        mark: Option<String>,
         now: WallMs,
         days: u64,
     ) -> Result<Pem, PkiError> {
-        let names = [cluster_host(&self.name), node_host(&self.name, node)];
+        let mut names = vec![cluster_host(&self.name), node_host(&self.name, node)];
+        names.extend(mark);
         let mut params = leaf_params(node.as_str(), &names, now, days)?;
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
@@ -326,5 +337,29 @@ mod tests {
             web.issue_web(&["ü".into()], 0, 1),
             Err(PkiError::Name(_))
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::tls::{IdentityError, IdentityPem, NodeIdentity};
+
+    #[test]
+    fn a_certificate_for_several_nodes_is_refused() {
+        let now = 1_800_000_000_000;
+        let [own, other] = ["cas1", "cas2"].map(|name| NodeName::parse(name).unwrap());
+        let ca = Authority::create("blue", now, 1).unwrap();
+        let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+        let both = ca
+            .sign_node(&key, &own, Some(node_host("blue", &other)), now, 1)
+            .unwrap();
+        let pem = IdentityPem {
+            certificate: both.certificate.as_bytes(),
+            key: both.key.as_bytes(),
+            authority: ca.certificate_pem().as_bytes(),
+        };
+        let read = NodeIdentity::from_pem(&pem, "blue", &own, now);
+        assert_eq!(read.err(), Some(IdentityError::SeveralNodes(2)));
     }
 }

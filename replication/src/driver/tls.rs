@@ -75,6 +75,11 @@ pub enum IdentityError {
         /// The missing name.
         name: String,
     },
+    /// The certificate is for several nodes.
+    #[error(
+        "the certificate names {0} nodes, and peers would take all of them for the first one; each node needs its own certificate"
+    )]
+    SeveralNodes(usize),
     /// The TLS library refuses it for another reason.
     #[error("the certificate is not usable: {0}")]
     Unusable(String),
@@ -90,6 +95,11 @@ pub fn cluster_host(cluster: &str) -> String {
 #[must_use]
 pub fn node_host(cluster: &str, node: &NodeName) -> String {
     format!("{node}.node.{cluster}.castor.internal")
+}
+
+/// The name that marks a certificate as made from a join token, at this time.
+pub(super) fn joined_host(cluster: &str, at: WallMs) -> String {
+    format!("t{at}.joined.{cluster}.castor.internal")
 }
 
 /// A node's certificate chain, key and cluster authority, checked against each other.
@@ -137,6 +147,9 @@ impl NodeIdentity {
             if !details.names.contains(&name) {
                 return Err(IdentityError::MissingName { name });
             }
+        }
+        if let several @ 2.. = details.node_names(cluster).count() {
+            return Err(IdentityError::SeveralNodes(several));
         }
         let mut roots = RootCertStore::empty();
         for authority in authorities {
@@ -290,6 +303,21 @@ impl CertificateDetails {
             not_before: milliseconds(validity.not_before.timestamp()),
             not_after: milliseconds(validity.not_after.timestamp()),
         })
+    }
+
+    /// The nodes of this cluster that it names.
+    pub(super) fn node_names(&self, cluster: &str) -> impl Iterator<Item = &str> {
+        let suffix = format!(".node.{}", cluster_host(cluster));
+        self.names
+            .iter()
+            .filter_map(move |name| name.strip_suffix(&suffix))
+    }
+
+    /// When it was made from a join token; `None` for any other certificate.
+    pub(super) fn joined_at(&self, cluster: &str) -> Option<WallMs> {
+        let suffix = format!(".joined.{}", cluster_host(cluster));
+        let mut names = self.names.iter();
+        names.find_map(|name| name.strip_suffix(&suffix)?.strip_prefix('t')?.parse().ok())
     }
 
     fn check_time(&self, now: WallMs) -> Result<(), IdentityError> {

@@ -16,7 +16,7 @@ pub enum SeedProblem {
     #[error("its name is not resolved")]
     Unresolved,
     /// No other node answers there.
-    #[error("no other node answers there")]
+    #[error("no other node answers there over UDP")]
     Silent,
     /// A node answers there, but there is no link.
     #[error("{0}")]

@@ -211,7 +211,7 @@ fn a_banned_node_is_refused_and_told() {
     nodes[0]
         .network
         .board()
-        .set_banned([second.node.clone()].into());
+        .set_banned([(second.node.clone(), 0)].into_iter().collect());
     let down = |event: NetEvent, who: &Member| match event {
         NetEvent::LinkDown(member) if member == *who => Some(()),
         _ => None,
@@ -223,7 +223,10 @@ fn a_banned_node_is_refused_and_told() {
     });
     assert!(why.contains("banned"), "{why}");
     assert!(nodes[0].metrics.rejected_count("banned") > 0);
-    nodes[0].network.board().set_banned([].into());
+    nodes[0]
+        .network
+        .board()
+        .set_banned([].into_iter().collect());
     nodes[0].until_linked(&second);
     nodes[1].until_linked(&first);
 }

@@ -123,6 +123,20 @@ pub(super) fn limits(picture: &Picture) -> Outcome {
     Outcome::of(findings.collect()).but(silent(picture))
 }
 
+/// Whether the nodes keep their state when their containers are replaced, and keep no join token.
+pub(super) fn containers(picture: &Picture) -> Outcome {
+    let findings = abouts(picture).flat_map(|(node, about)| {
+let state = about.is_ephemeral.then(|| finding("state-ephemeral",
+format!("The state folder of {node} is lost with its container. If all nodes are replaced together, stored definitions, second factors, keys and bans are lost."),
+"Mount a persistent volume at `node.state_folder`."));
+let token = about.reads_token.then(|| finding("token-readable",
+format!("The server on {node} can read the join token. An attacker who controls it can sign new certificates, so a ban does not keep them out."),
+"Run `castor join` in a separate container, and mount the token only there."));
+[state, token].into_iter().flatten()
+});
+    Outcome::of(findings.collect()).but(silent(picture))
+}
+
 /// Whether there is space for logs.
 pub(super) fn space(picture: &Picture) -> Outcome {
     let findings = abouts(picture).filter_map(|(node, about)| {

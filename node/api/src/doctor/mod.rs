@@ -45,6 +45,7 @@ pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
         ("receive buffers", hosts::buffers(picture)),
         ("open files", hosts::limits(picture)),
         ("space for logs", hosts::space(picture)),
+        ("containers", hosts::containers(picture)),
         ("time-outs", hosts::times(&picture.settings)),
     ];
     checks.extend(accounts::examine(picture).map(|outcome| ("accounts after login", outcome)));

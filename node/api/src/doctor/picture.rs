@@ -50,6 +50,12 @@ pub struct About {
     /// Stored definitions of which a file gets all requests.
     #[serde(rename = "h", default)]
     pub hidden: usize,
+    /// Whether `node.state_folder` ends with the container.
+    #[serde(rename = "x", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_ephemeral: bool,
+    /// Whether the server can read a join token.
+    #[serde(rename = "t", default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_token: bool,
 }
 
 /// What one node says.

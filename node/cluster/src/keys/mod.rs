@@ -10,27 +10,30 @@
 mod file;
 mod notes;
 pub mod state;
+mod stored;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::Context as _;
 use castor_proto::ids::NodeName;
-use castor_proto::seal::{ClusterKey, KeyEntry, KeyId, KeyRing};
+use castor_proto::seal::{ClusterKey, KeyId, KeyRing};
 use castor_proto::ticket::{TicketBody, TicketKind};
 use castor_replication::driver::{Handle, Notes, RequestError, state_of};
 use castor_replication::engine::Upgrade;
 use prometheus::{GaugeVec, Opts, Registry};
+use tokio::sync::watch;
 use tokio::time::{Instant, interval, timeout_at};
 use zeroize::Zeroizing;
 
 use crate::documents::Documents;
+use castor_config::Live;
 use castor_config::boxed;
 use castor_config::clock::{Rng, timer_now};
-use castor_config::{Config, Live};
 use state::{Ban, Fact, Held, State};
+
+pub use stored::Stored;
 
 /// How long the other nodes may take to store a change: gossip needs half a second.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -111,45 +114,6 @@ fn names(nodes: &[NodeName]) -> String {
     names.join(", ")
 }
 
-/// What a node was started with, read from its disk.
-#[derive(Clone, Debug)]
-pub struct Stored {
-    path: PathBuf,
-    /// The keys that the node was set up with.
-    origin: Vec<KeyId>,
-    state: State,
-    ring: Arc<KeyRing>,
-}
-
-impl Stored {
-    /// Reads what the node has learnt since it was set up with this ring.
-    ///
-    /// # Errors
-    /// The file is there, but cannot be read.
-    pub fn open(config: &Config, ring: &KeyRing) -> anyhow::Result<Self> {
-        let path = config.node.state_folder.join("keys");
-        let state = file::open(&path, ring)?;
-        let origin = ring.iter().map(KeyEntry::id).collect();
-        let ring = state.ring().context("no key is in use")?;
-        Ok(Self {
-            path,
-            origin,
-            state,
-            ring: Arc::new(ring),
-        })
-    }
-
-    /// The nodes that are refused.
-    pub fn banned(&self) -> BTreeSet<NodeName> {
-        self.state.banned().cloned().collect()
-    }
-
-    /// The ring in force.
-    pub fn ring(&self) -> &Arc<KeyRing> {
-        &self.ring
-    }
-}
-
 /// What a [`Keeper`] works with.
 #[derive(Clone, Debug)]
 pub struct Parts {
@@ -171,6 +135,7 @@ struct Inner {
     path: PathBuf,
     origin: Vec<KeyId>,
     state: Mutex<State>,
+    join: watch::Sender<Option<Arc<KeyRing>>>,
     /// Held while the state changes, until it is stored and told. True if an earlier change was not.
     unsaved: tokio::sync::Mutex<bool>,
     /// Held during a command.
@@ -225,6 +190,7 @@ impl Keeper {
             path: stored.path,
             origin: stored.origin,
             state: Mutex::new(stored.state),
+            join: watch::Sender::new(stored.join),
             unsaved: tokio::sync::Mutex::default(),
             command: tokio::sync::Mutex::default(),
             created,
@@ -240,6 +206,26 @@ impl Keeper {
     pub fn state(&self) -> State {
         let state = self.0.state.lock();
         state.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether a ban refuses the certificate with which this node was last seen.
+    pub fn is_refused(&self, node: &NodeName) -> bool {
+        let bans = self.state().bans_of_others(self.0.handle.node());
+        bans.refuses(node, self.0.handle.board().joined_at(node))
+    }
+
+    /// Reads the join keys again.
+    ///
+    /// # Errors
+    /// Their file cannot be read. The earlier keys stay in force.
+    pub fn reload_join_keys(&self) -> anyhow::Result<()> {
+        let read = stored::read_join_keys(&self.0.live.load())?;
+        let ids = stored::ids_of(read.as_deref());
+        self.0.join.send_if_modified(|join| {
+            stored::ids_of(std::mem::replace(join, read).as_deref()) != ids
+        });
+        self.0.handle.board().set_join_keys(ids);
+        Ok(())
     }
 
     /// Makes a key, if none waits already, and gives it to all nodes. Nothing is sealed with it yet.
@@ -463,7 +449,9 @@ impl Keeper {
             return Err(KeyChangeError::NotBanned(node.clone()));
         }
         let known = known.map_or(0, |ban| ban.since);
-        let since = self.0.handle.date_now().max(known + 1);
+        // The certificate in use may come from a host whose clock is ahead.
+        let in_use = self.0.handle.board().joined_at(node).unwrap_or_default();
+        let since = self.0.handle.date_now().max(known + 1).max(in_use);
         let ban = Ban { since, banned };
         self.change(|state| state.learn(Fact::Ban(node.clone(), ban)))
             .await?;
@@ -536,9 +524,8 @@ impl Keeper {
     }
 
     fn ban_all(&self, state: &State) {
-        let own = self.0.handle.node();
-        let banned = state.banned().filter(|node| *node != own).cloned();
-        self.0.handle.board().set_banned(banned.collect());
+        let bans = state.bans_of_others(self.0.handle.node());
+        self.0.handle.board().set_banned(bans);
     }
 
     fn publish(&self, state: &State) {
@@ -550,12 +537,10 @@ impl Keeper {
                 .with_label_values(&[&held.key.id().to_string()]);
             created.set(held.key.created() as f64 / 1_000.0);
         }
-        if let Err(error) = self
-            .0
-            .handle
-            .board()
-            .publish(notes::PART, &notes::write(state, &self.0.rng))
-        {
+        let (board, rng) = (self.0.handle.board(), &self.0.rng);
+        let for_joining = notes::write_for_joining(state, self.0.join.borrow().as_deref(), rng);
+        let published = board.publish(notes::PART, &notes::write(state, rng));
+        if let Err(error) = published.and_then(|()| board.publish(notes::JOIN_PART, &for_joining)) {
             tracing::error!(%error, "cannot announce the keys to the other nodes");
         }
     }
@@ -568,7 +553,6 @@ impl Keeper {
     ) -> Result<(), KeyChangeError> {
         let status = self.0.handle.status().await?;
         let members: Vec<NodeName> = status.peers.iter().map(|peer| peer.node.clone()).collect();
-        let banned: Vec<NodeName> = self.state().banned().cloned().collect();
         let mut others = self.0.handle.board().others();
         let end: Instant = timer_now() + patience;
         loop {
@@ -577,7 +561,7 @@ impl Keeper {
                 let ring = self.0.handle.keyring();
                 let lacks = |node: &&NodeName| {
                     let facts = told.get(*node).map(|notes| notes::read(notes, &ring));
-                    !banned.contains(node) && !facts.is_some_and(|facts| facts.iter().any(&has))
+                    !self.is_refused(node) && !facts.is_some_and(|facts| facts.iter().any(&has))
                 };
                 members.iter().filter(lacks).cloned().collect::<Vec<_>>()
             };
@@ -594,6 +578,7 @@ impl Keeper {
     async fn follow(self) {
         let mut others = self.0.handle.board().others();
         let mut review = interval(REVIEW);
+        let mut join_keys = self.0.join.subscribe();
         loop {
             let is_due = tokio::select! {
                 heard = others.changed() => match heard {
@@ -601,16 +586,30 @@ impl Keeper {
                     Err(_) => return,
                 },
                 _ = review.tick() => true,
+                _ = join_keys.changed() => {
+                    // Keys that are not stored yet are published when they are.
+                    let unsaved = self.0.unsaved.lock().await;
+                    if !*unsaved {
+                        self.publish(&self.state());
+                    }
+                    false
+                }
             };
             // Also at a review: the disk may have refused it before.
             let told: BTreeMap<NodeName, Notes> = others.borrow_and_update().clone();
             let now = self.0.handle.date_now();
             // A failure is logged, and the others notice it.
-            let _ = self.change(|state| notes::learn(state, &told, now)).await;
+            let _ = self.change(|state| self.learn(state, &told, now)).await;
             if is_due {
                 self.review().await;
             }
         }
+    }
+
+    fn learn(&self, state: &mut State, told: &BTreeMap<NodeName, Notes>, now: u64) -> bool {
+        let join = self.0.join.borrow().clone();
+        let has_joined = join.is_some_and(|join| notes::learn_by_join_key(state, told, &join, now));
+        notes::learn(state, told, now) || has_joined
     }
 
     /// Makes a new key when the present one is too old, and removes those that are not needed. One node does it for all:

@@ -2,7 +2,8 @@
 //! to it.
 //!
 //! Each key is sealed under the one before it and under the one after it. So a node that has any key of the ring, because
-//! it was away or was set up with an old file, finds all others, one after the other.
+//! it was away or was set up with an old file, finds all others, one after the other. The current key is also sealed under
+//! the join keys, which no rotation removes. A join key opens nothing else.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,8 @@ use castor_config::clock::Rng;
 /// The part of the application that writes these notes.
 pub(super) const PART: &str = "ring";
 
+/// The part that has the current key under the join keys.
+pub(super) const JOIN_PART: &str = "join";
 /// How much later than here it may be on another node: a day.
 const AHEAD_MAX_MS: u64 = 86_400_000;
 
@@ -47,6 +50,18 @@ pub(super) fn write(state: &State, rng: &Rng) -> Notes {
     notes.collect()
 }
 
+/// The current key, for nodes that have only a join key.
+pub(super) fn write_for_joining(state: &State, join: Option<&KeyRing>, rng: &Rng) -> Notes {
+    let note = state.current().zip(join).map(|(current, join)| {
+        let fact = Fact::Key(current.clone());
+        let sealed = join
+            .iter()
+            .filter_map(|entry| seal(entry.key(), &fact, rng));
+        (fact.name(), sealed.collect::<Vec<_>>().join(" "))
+    });
+    note.into_iter().collect()
+}
+
 fn seal(under: &ClusterKey, fact: &Fact, rng: &Rng) -> Option<String> {
     let ring = KeyRing::new(None, under.clone(), None).ok()?;
     let (name, line) = (fact.name(), fact.line());
@@ -62,6 +77,10 @@ fn seal(under: &ClusterKey, fact: &Fact, rng: &Rng) -> Option<String> {
 
 /// The facts in these notes that a key of the ring opens.
 pub(super) fn read(notes: &Notes, ring: &KeyRing) -> Vec<Fact> {
+    read_part(notes, PART, ring)
+}
+
+fn read_part(notes: &Notes, part: &str, ring: &KeyRing) -> Vec<Fact> {
     let open = |name: &str, text: &str| {
         let opened = SealedValue::from_text(text)
             .ok()?
@@ -70,9 +89,27 @@ pub(super) fn read(notes: &Notes, ring: &KeyRing) -> Vec<Fact> {
         let fact = Fact::parse(std::str::from_utf8(&opened.plaintext).ok()?)?;
         (fact.name() == name).then_some(fact)
     };
-    let read = of_part(notes, PART)
+    let read = of_part(notes, part)
         .filter_map(|(name, text)| text.split(' ').find_map(|text| open(name, text)));
     read.collect()
+}
+
+/// Takes the current key of the other nodes by a join key; returns whether it is new. [`learn`] then finds the rest.
+pub(super) fn learn_by_join_key(
+    state: &mut State,
+    others: &BTreeMap<NodeName, Notes>,
+    join: &KeyRing,
+    now: u64,
+) -> bool {
+    let facts = others
+        .values()
+        .flat_map(|notes| read_part(notes, JOIN_PART, join));
+    let keys = facts.filter(|fact| matches!(fact, Fact::Key(_)) && is_timely(fact, now));
+    keys.filter(|fact| state.learn(fact.clone())).count() > 0
+}
+
+fn is_timely(fact: &Fact, now: u64) -> bool {
+    fact.latest() <= now.saturating_add(AHEAD_MAX_MS)
 }
 
 /// Joins what all other nodes tell; returns whether anything is new. A fact from far after `now` would stand for ever, so it
@@ -83,7 +120,7 @@ pub(super) fn learn(state: &mut State, others: &BTreeMap<NodeName, Notes>, now: 
     for _ in 0..=KEYS_MAX {
         let Some(ring) = state.ring() else { break };
         let facts = others.values().flat_map(|notes| read(notes, &ring));
-        let facts = facts.filter(|fact| fact.latest() <= now.saturating_add(AHEAD_MAX_MS));
+        let facts = facts.filter(|fact| is_timely(fact, now));
         let new = facts.filter(|fact| state.learn(fact.clone())).count();
         if new == 0 {
             break;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use castor_proto::ids::NodeName;
 use castor_proto::limits::KEYS_MAX;
 use castor_proto::seal::{ClusterKey, KeyId, KeyRing, KeyRole, base64url};
+use castor_replication::driver::Bans;
 use zeroize::Zeroizing;
 
 /// Most removed keys that are remembered: more than a ring that changes every day has in half a year.
@@ -278,7 +279,16 @@ impl State {
         self.bans.get(node).copied()
     }
 
-    /// The nodes that are refused.
+    /// The bans that this node enforces. It may have taken the name of a banned node.
+    pub fn bans_of_others(&self, own: &NodeName) -> Bans {
+        let bans = self
+            .bans
+            .iter()
+            .filter(|(node, ban)| ban.banned && *node != own);
+        bans.map(|(node, ban)| (node.clone(), ban.since)).collect()
+    }
+
+    /// The banned names.
     pub fn banned(&self) -> impl Iterator<Item = &NodeName> {
         let bans = self.bans.iter().filter(|(_, ban)| ban.banned);
         bans.map(|(node, _)| node)

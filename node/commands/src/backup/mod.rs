@@ -3,6 +3,7 @@
 mod file;
 
 use std::collections::BTreeMap;
+use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
@@ -54,7 +55,7 @@ enum BackupCommand {
         castor setup write created. Sessions are not backed up; they exist only on the nodes."
     )]
     Create {
-        /// File to write.
+        /// File to write, or - for standard output.
         file: PathBuf,
         /// Output directory of `castor setup write`. Its `authority` directory (the cluster CA) is
         /// included.
@@ -71,7 +72,7 @@ enum BackupCommand {
     /// Decrypts a backup and lists its contents. Does not require a running node.
     #[command(after_help = "Example:\n  castor backup verify castor.backup")]
     Verify {
-        /// Backup file.
+        /// Backup file, or - for standard input. Without --passphrase-file, the first line of the input is the passphrase.
         file: PathBuf,
         #[command(flatten)]
         sealed: Sealed,
@@ -101,7 +102,7 @@ enum BackupCommand {
 
 #[derive(Debug, Args)]
 struct RestoreArgs {
-    /// Backup file.
+    /// Backup file, or - for standard input. Without --passphrase-file, the first line of the input is the passphrase.
     file: PathBuf,
     /// Deletes documents that are not in the backup.
     #[arg(long, conflicts_with = "setup")]
@@ -141,7 +142,13 @@ pub(super) fn run(args: &BackupArgs) -> Done {
             sealed,
             node,
         } => {
-            files::must_be_new(&[file], *force)?;
+            if !is_standard(file) {
+                files::must_be_new(&[file], *force)?;
+            } else if std::io::stdout().is_terminal() {
+                return Err(Failure::Usage(
+                    "a backup is binary: redirect standard output to a file".to_owned(),
+                ));
+            }
             create(file, setup.as_deref(), sealed, node)
         }
         BackupCommand::Verify { file, sealed, json } => verify(&read(file, sealed)?, *json),
@@ -202,28 +209,44 @@ fn create(file: &Path, setup: Option<&Path>, sealed: &Sealed, node: &NodeArgs) -
         }
     }
     let sealed = file::seal(&backup, &passphrase(sealed, true)?, &Rng::system())?;
-    files::write(file, &sealed, PRIVATE)?;
     let documents = count_of(documents(&backup).len(), "document", "documents");
     let authority = if backup.authority.is_empty() {
         "without the cluster CA"
     } else {
         "with the cluster CA"
     };
+    if is_standard(file) {
+        // Unlike text, a backup that the reader did not take is a failure.
+        let mut out = std::io::stdout().lock();
+        out.write_all(&sealed).and_then(|()| out.flush())?;
+        say(&format!(
+            "{documents} and the key ring written, {authority}"
+        ));
+        return Ok(());
+    }
+    files::write(file, &sealed, PRIVATE)?;
     print(&format!(
         "{documents} and the key ring written to {}, {authority}\n",
         file.display()
     ))
 }
 
+fn is_standard(file: &Path) -> bool {
+    file == Path::new("-")
+}
+
 fn read(file: &Path, sealed: &Sealed) -> Result<Backup, Failure> {
-    let size = std::fs::metadata(file)
-        .with_context(|| format!("cannot read {}", file.display()))?
-        .len();
-    if size > BYTES_MAX {
-        return Err(anyhow!("{} is too large for a backup", file.display()).into());
-    }
-    let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let passphrase = passphrase(sealed, false)?;
+    let (bytes, passphrase) = if is_standard(file) {
+        let passphrase = passphrase(sealed, false)?;
+        let bytes = files::read_stream(std::io::stdin().lock(), BYTES_MAX);
+        (bytes.context("cannot read standard input")?, passphrase)
+    } else {
+        let bytes = files::read_whole(file, BYTES_MAX);
+        (
+            bytes.with_context(|| format!("cannot read {}", file.display()))?,
+            passphrase(sealed, false)?,
+        )
+    };
     let opened = file::open(&bytes, &passphrase);
     Ok(opened.with_context(|| file.display().to_string())?)
 }

@@ -1,7 +1,7 @@
 //! The codes of all findings. The comment above a code is its section in docs/reference/doctor.md, which is generated from this file.
 
 /// A code never changes its meaning, because operators accept findings by it.
-pub(super) const CODES: [&str; 46] = [
+pub(super) const CODES: [&str; 48] = [
     // A certificate has expired, or expires within 14 days. A node with an expired certificate cannot connect to its peers:
     // [renew it](../operating/keys.md). The check also covers the last certificate of an external SAML IdP, and
     // [Castor's own certificate for that IdP](../operating/upstream.md#saml-2).
@@ -137,12 +137,20 @@ pub(super) const CODES: [&str; 46] = [
     // A peer has refused the local node, or the node has not reached a majority of `cluster.expect`. It
     // [does not start alone](../operating/cluster.md#bootstrap-and-kubernetes) until you run `castor start-alone`.
     "start-blocked",
+    // A node runs in a container, and `node.state_folder` is on the container's own file system, on tmpfs or on an `emptyDir`. A replaced
+    // node gets everything back from its peers, but if all are replaced together, stored definitions, second factors, keys and bans are
+    // lost. Mount a [persistent volume](../operating/kubernetes.md#volumes).
+    "state-ephemeral",
     // One of two timeouts is too short:
     //
     // - `http.idle_timeout` does not exceed the 60 s for which reverse proxies keep connections. The node closes connections that are still
     //   in use.
     // - `cluster.drain_timeout` is shorter than `http.request_timeout`. A stopping node aborts requests.
     "timeouts",
+    // The server can read the file of the join token, as it can after `castor join --serve`. An attacker who controls the node can then
+    // sign new certificates, so after a compromise you must [replace the token](../operating/keys.md#replace-the-join-token) as well as
+    // ban the node. To avoid this, run `castor join` in a separate container.
+    "token-readable",
     // At most half of the nodes in `factors.voters` are running, or the list has a wrong name. TOTP codes and passkeys fail until the
     // quorum is back, unless you [allow them without it](../concepts/availability.md#the-mfa-quorum-is-lost).
     //

@@ -34,6 +34,8 @@ use report::Report;
 
 /// Longest time for the answer of the node. With that of the public address the command takes less than 10 s.
 const NODE_TIME: Duration = Duration::from_secs(5);
+/// The Helm chart sets this variable.
+const KUBERNETES_VARIABLE: &str = "CASTOR_KUBERNETES";
 
 /// Diagnoses problems with the cluster: nodes, network links, clocks, certificates and the reverse
 /// proxy.
@@ -131,7 +133,12 @@ async fn examine_front(picture: &Picture, now: i64) -> Vec<(&'static str, Outcom
             front::client(arrived, *local),
             front::scheme(arrived),
             front::request_id(arrived, header),
-            front::last_resort(arrived, !picture.status.members.is_empty()),
+            match std::env::var_os(KUBERNETES_VARIABLE) {
+                Some(_) => {
+                    Outcome::Untested("a Kubernetes Service has no backup servers".to_owned())
+                }
+                None => front::last_resort(arrived, !picture.status.members.is_empty()),
+            },
         ),
         Err(why) => (untested(why), untested(why), untested(why), untested(why)),
     };

@@ -1,6 +1,7 @@
 //! The other end of a connection.
 
 use std::net::{IpAddr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// The other end of the connection on which a request came; a request extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +41,9 @@ impl Peer {
         }
     }
 
-    /// Whether the peer is on this machine.
+    /// Whether the peer is on this machine. The sidecar of a service mesh forwards remote requests from other loopback addresses.
     pub fn is_local(&self) -> bool {
-        self.ip().is_none_or(|ip| ip.is_loopback())
+        self.ip()
+            .is_none_or(|ip| ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST)
     }
 }

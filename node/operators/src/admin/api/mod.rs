@@ -81,7 +81,11 @@ pub(super) async fn members(State(admin): State<Admin>) -> Json<Members> {
     let keys = admin.keys.state();
     let banned = keys.banned().map(|node| Member {
         node: node.to_string(),
-        state: "banned".to_owned(),
+        state: match *node != *admin.handle.node() && admin.keys.is_refused(node) {
+            true => "banned",
+            false => "earlier certificates banned",
+        }
+        .to_owned(),
         ..Member::default()
     });
     let own = std::iter::once(status.own());

@@ -6,6 +6,7 @@
 
 mod accounts;
 mod alike;
+mod container;
 mod duo;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -271,6 +272,8 @@ impl Doctor {
             room: room(&log_folder(&config)),
             left_out: self.degraded.lines().len(),
             hidden: self.hidden().len(),
+            is_ephemeral: container::is_ephemeral(&config.node.state_folder),
+            reads_token: container::can_read_token(),
             ..About::default()
         };
         alike.describe(&mut about);

@@ -1,0 +1,70 @@
+//! Lets a node leave the cluster when it stops (`cluster.leave_on_stop`).
+//!
+//! A node announces it after a complete drain. Its peers wait until that process is gone, and then remove it as `castor members
+//! remove` does. If no peer hears the announcement, the node stays a member: silence does not mean that it has left.
+
+use std::time::Duration;
+
+use castor_proto::ids::{Member, NodeName};
+use castor_replication::driver::Handle;
+use castor_replication::engine::Removal;
+
+use crate::questions::Questions;
+
+const ABOUT: &str = "leave";
+const TIMEOUT: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Longer than the longest `cluster.drain_timeout`, for which open requests may keep the process running.
+const STOP_MAX: Duration = Duration::from_secs(660);
+
+/// Tells the peers that this node will not come back. Returns whether one of them has heard it.
+pub async fn announce(questions: &Questions) -> bool {
+    let answers = questions.ask_all::<bool>(ABOUT, &(), TIMEOUT).await;
+    answers
+        .into_values()
+        .any(|answer| matches!(answer, Ok(true)))
+}
+
+/// Answers the announcements of peers from now on.
+pub fn answer(questions: &Questions, handle: &Handle) {
+    let handle = handle.clone();
+    questions.answer(ABOUT, move |from, (): ()| {
+        let handle = handle.clone();
+        async move {
+            let Some(Some(leaving)) = find_member(&handle, &from).await else {
+                return false;
+            };
+            tokio::spawn(tokio::time::timeout(
+                STOP_MAX,
+                remove_when_gone(handle, leaving),
+            ));
+            true
+        }
+    });
+}
+
+/// The process that has this name; `None` if replication does not answer.
+async fn find_member(handle: &Handle, node: &NodeName) -> Option<Option<Member>> {
+    let mut peers = handle.status().await.ok()?.peers.into_iter();
+    Some(
+        peers
+            .find(|peer| peer.node == *node)
+            .and_then(|peer| peer.member),
+    )
+}
+
+async fn remove_when_gone(handle: Handle, leaving: Member) {
+    let mut checks = tokio::time::interval(CHECK_INTERVAL);
+    loop {
+        checks.tick().await;
+        match find_member(&handle, &leaving.node).await {
+            Some(Some(member)) if member == leaving => {}
+            // Another peer has removed it, or it has started again.
+            Some(_) => return,
+            None => continue,
+        }
+        if let Ok(Removal::Done(_)) = handle.remove_member(leaving.node.clone()).await {
+            return;
+        }
+    }
+}

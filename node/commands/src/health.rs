@@ -1,0 +1,40 @@
+//! `castor health`: the health check of a container.
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use castor_api::status::Status;
+use clap::Args;
+use serde_json::json;
+
+use super::client::{Client, NodeArgs, read_answer};
+use super::{Done, print, print_json};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Checks whether this node is ready, regardless of its peers. Use it as the health check of a
+/// container.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  castor health\n\n\
+    Exit codes: 0 the node is ready, 1 it is not ready or does not answer. `castor status` checks \
+    the whole cluster.")]
+pub(super) struct HealthArgs {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(args: &HealthArgs) -> Done {
+    let answer = Client::new(&args.node)?.get_within("/admin/v1/status", TIMEOUT)?;
+    let Status { node, state, .. } = read_answer(&answer)?;
+    match args.json {
+        true => print_json(&json!({ "node": node, "state": state }))?,
+        false => print(&format!("{node} is {state}\n"))?,
+    }
+    match state.as_str() {
+        "ready" => Ok(()),
+        _ => Err(anyhow!("the node is not ready; `castor status` shows why").into()),
+    }
+}

@@ -1,0 +1,290 @@
+//! `castor join`: writes the files of a node from a join token. It checks everything before it writes the first file.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow};
+use castor_config::clock::Clock;
+use castor_config::files::{self, PRIVATE, PUBLIC};
+use castor_config::{DEFAULT_FILE, JOIN_CA, JOIN_KEYRING, TOKEN_FILE_VARIABLE, host_node_name};
+use castor_proto::ids::NodeName;
+use castor_proto::seal::KeyRing;
+use castor_replication::driver::tls::{IdentityPem, NodeIdentity};
+use clap::Args;
+use serde_json::json;
+use toml_edit::{Array, DocumentMut, Item, value};
+
+use super::format::{Identity, Token};
+use super::{CONFIG, generation, read, read_if_present};
+use crate::pki::node_name;
+use crate::renewal::split_certificates;
+use crate::{Done, Failure, print, print_json};
+
+/// Mode of a secret that root writes for the service, which reads it through its group.
+const FOR_GROUP: u32 = 0o640;
+
+/// Makes this host a node of the cluster of a join token. It writes the node's certificate and
+/// keys, and keeps neither the token nor its CA key.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  castor join < token && systemctl enable --now castor\n  \
+    castor join --trust-only < token\n  castor join --token-file /run/secrets/token --no-config --serve\n\n\
+    The command needs no network. Run it again to renew the certificate, or to install a renewed \
+    token; a running node reloads the files. Exit codes: 0 done, 1 a file cannot be written, 2 the \
+    token is damaged, replaced or of another cluster, and nothing was written."
+)]
+pub(crate) struct JoinArgs {
+    /// File with the token, or - for standard input.
+    #[arg(long, value_name = "FILE", default_value = "-", env = TOKEN_FILE_VARIABLE)]
+    token_file: PathBuf,
+    /// Node name. Defaults to node.name in the configuration file, the node of the token, or the
+    /// host name.
+    #[arg(long, value_name = "NODE", value_parser = node_name, env = "CASTOR_NODE__NAME")]
+    name: Option<NodeName>,
+    /// Refuses a token of a cluster with another name.
+    #[arg(long, value_name = "NAME", env = "CASTOR_CLUSTER__NAME")]
+    cluster: Option<String>,
+    /// Directory for the certificates and keys.
+    #[arg(long, value_name = "DIR", default_value = "/etc/castor/pki")]
+    dir: PathBuf,
+    /// Configuration file. If it does not exist, it is created from the token.
+    #[arg(long, value_name = "FILE", default_value = DEFAULT_FILE)]
+    config: PathBuf,
+    /// Installs only certificates and keys, and no configuration.
+    #[arg(long)]
+    no_config: bool,
+    /// Makes an existing node accept hosts that join with this token. Its own certificate stays.
+    #[arg(long, conflicts_with = "serve")]
+    trust_only: bool,
+    /// Overwrites the files of another cluster or of a later token.
+    #[arg(long)]
+    force: bool,
+    /// Then runs `castor serve` in place of this process, for containers without an init step.
+    #[arg(long)]
+    serve: bool,
+    /// Prints JSON.
+    #[arg(long, conflicts_with = "serve")]
+    json: bool,
+}
+
+/// Why this host does not take a token.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("the token is for the cluster {of_token}, but cluster.name is {configured}")]
+    OtherName {
+        of_token: String,
+        configured: String,
+    },
+    #[error(
+        "{0} belongs to another cluster, or the token has been replaced. Use the current token, or --force to move this host to the cluster of this one"
+    )]
+    Foreign(String),
+    #[error("the token has been replaced: {0} is from a later one. Use the current token")]
+    Replaced(String),
+    #[error("--trust-only needs an existing node, but {0} has no ca.pem")]
+    NoNode(String),
+}
+
+/// A file to write.
+struct NewFile {
+    path: PathBuf,
+    text: String,
+    is_secret: bool,
+}
+
+pub(crate) fn run(args: &JoinArgs) -> Done {
+    let token = read(&args.token_file)?;
+    let planned = plan(args, &token, Clock::system().wall_ms());
+    let (node, planned) = planned.map_err(|error| Failure::Usage(format!("{error:#}")))?;
+    for file in &planned {
+        write(file)?;
+    }
+    if args.json {
+        let written: Vec<&Path> = planned.iter().map(|file| file.path.as_path()).collect();
+        return print_json(
+            &json!({ "cluster": token.cluster, "node": node.as_str(), "written": written }),
+        );
+    }
+    let (cluster, dir) = (&token.cluster, args.dir.display());
+    print(&match args.trust_only {
+        true => format!("{node} accepts hosts that join {cluster} with this token\n"),
+        false => format!(
+            "{node} is set up as a node of {cluster}; its certificate and keys are in {dir}\n"
+        ),
+    })?;
+    match args.serve {
+        true => Err(exec_serve(args).into()),
+        false => Ok(()),
+    }
+}
+
+fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, Vec<NewFile>)> {
+    let config = read_if_present(&args.config)?.map(|text| text.parse::<DocumentMut>());
+    let config = config
+        .transpose()
+        .map_err(|error| anyhow!("{}: {}", args.config.display(), error.message()))?;
+    let setting = |section: &str, key: &str| config.as_ref()?.get(section)?.get(key)?.as_str();
+    let configured = args.cluster.as_deref().or(setting("cluster", "name"));
+    if let Some(configured) = configured.filter(|name| *name != token.cluster) {
+        return Err(Refusal::OtherName {
+            of_token: token.cluster.clone(),
+            configured: configured.to_owned(),
+        }
+        .into());
+    }
+    if !args.force {
+        check_existing_files(args, token)?;
+    }
+    let node = match (&args.name, setting("node", "name"), &token.identity) {
+        (Some(name), ..) => name.clone(),
+        (None, Some(name), _) => NodeName::parse(name)?,
+        (None, None, Identity::Node { name, .. }) => NodeName::parse(name)?,
+        (None, None, Identity::Signer { .. }) => {
+            host_node_name().map_err(|says| anyhow!("--name: {says}"))?
+        }
+    };
+    let file = |name: &str, text: String, is_secret| NewFile {
+        path: args.dir.join(name),
+        text,
+        is_secret,
+    };
+    // A running node reloads each file, so it must trust a CA before it presents a certificate from it.
+    let mut planned = Vec::new();
+    if !token.join_cas.is_empty() {
+        planned.push(file(JOIN_CA, token.join_cas.concat(), false));
+    }
+    planned.extend(
+        token
+            .join_keyring
+            .clone()
+            .map(|keys| file(JOIN_KEYRING, keys, true)),
+    );
+    if args.trust_only {
+        return Ok((node, planned));
+    }
+    let (credential, trusted) = (token.credential_for(&node, now)?, token.trusted().concat());
+    let pem = IdentityPem {
+        certificate: credential.certificate.as_bytes(),
+        key: credential.key.as_bytes(),
+        authority: trusted.as_bytes(),
+    };
+    NodeIdentity::from_pem(&pem, &token.cluster, &node, now)
+        .context("the token gives no usable certificate")?;
+    planned.extend([
+        file("ca.pem", trusted, false),
+        file("keyring", token.keyring.clone(), true),
+        file("node.key", credential.key, true),
+        file("node.pem", credential.certificate, false),
+    ]);
+    if config.is_none() && !args.no_config {
+        planned.push(plan_config(args, token, &node)?);
+    }
+    if !args.no_config {
+        planned.extend(plan_other_files(args, token));
+    }
+    Ok((node, planned))
+}
+
+fn check_existing_files(args: &JoinArgs, token: &Token) -> anyhow::Result<()> {
+    let dir = args.dir.display().to_string();
+    let held = read_if_present(&args.dir.join(JOIN_KEYRING))?;
+    let [held, offered] =
+        [&held, &token.join_keyring].map(|keys| KeyRing::parse(keys.as_deref()?).ok());
+    let trusted = read_if_present(&args.dir.join("ca.pem"))?;
+    let refusal = match (held, offered, trusted) {
+        (_, _, None) if args.trust_only => Some(Refusal::NoNode(dir)),
+        (Some(held), Some(offered), _) if held.shares_a_key_with(&offered) => {
+            (generation(&offered) < generation(&held)).then_some(Refusal::Replaced(dir))
+        }
+        (Some(_), ..) => Some(Refusal::Foreign(dir)),
+        (None, _, Some(trusted)) => {
+            let is_shared = split_certificates(&trusted)
+                .iter()
+                .any(|ca| token.trusted().contains(ca));
+            (!is_shared).then_some(Refusal::Foreign(dir))
+        }
+        (None, _, None) => None,
+    };
+    refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
+}
+
+/// The configuration of the token with what this host adds.
+fn plan_config(args: &JoinArgs, token: &Token, node: &NodeName) -> anyhow::Result<NewFile> {
+    let mut config: DocumentMut = token
+        .files
+        .get(CONFIG)
+        .map_or("", String::as_str)
+        .parse()
+        .map_err(|_| anyhow!("the configuration in the token is not valid TOML"))?;
+    let dir = std::path::absolute(&args.dir)?;
+    let path = |name: &str| value(dir.join(name).display().to_string());
+    let seeds = (!token.seeds.is_empty()).then(|| value(token.seeds.iter().collect::<Array>()));
+    let own = [
+        ("node", "name", value(node.as_str())),
+        ("cluster", "name", value(&token.cluster)),
+        ("cluster", "ca_file", path("ca.pem")),
+        ("cluster", "certificate", path("node.pem")),
+        ("cluster", "key", path("node.key")),
+        ("cluster", "keyring_file", path("keyring")),
+    ];
+    for (section, key, item) in own
+        .into_iter()
+        .chain(seeds.map(|seeds| ("cluster", "seeds", seeds)))
+    {
+        let section = config.entry(section).or_insert_with(toml_edit::table);
+        let section = Item::as_table_like_mut(section)
+            .context("the configuration in the token is malformed")?;
+        section.insert(key, item);
+    }
+    Ok(NewFile {
+        path: args.config.clone(),
+        text: config.to_string(),
+        is_secret: true,
+    })
+}
+
+fn plan_other_files(args: &JoinArgs, token: &Token) -> Vec<NewFile> {
+    let others = token.files.iter().filter(|(name, _)| *name != CONFIG);
+    let others = others.map(|(name, text)| NewFile {
+        path: args.config.with_file_name(name),
+        text: text.clone(),
+        is_secret: true,
+    });
+    others.filter(|file| !file.path.exists()).collect()
+}
+
+fn write(file: &NewFile) -> anyhow::Result<()> {
+    let folder = file
+        .path
+        .parent()
+        .filter(|folder| *folder != Path::new(""))
+        .unwrap_or(Path::new("."));
+    let group = service_group(folder);
+    std::fs::create_dir_all(folder)
+        .with_context(|| format!("cannot create {}", folder.display()))?;
+    let mode = match (file.is_secret, group) {
+        (false, _) => PUBLIC,
+        (true, Some(_)) => FOR_GROUP,
+        (true, None) => PRIVATE,
+    };
+    files::write_for_group(&file.path, file.text.as_bytes(), mode, group)
+}
+
+/// The group by which the service reads what root writes: that of the nearest existing directory, as the packages set it.
+fn service_group(folder: &Path) -> Option<u32> {
+    let existing = folder
+        .ancestors()
+        .find_map(|folder| folder.metadata().ok())?;
+    (rustix::process::geteuid().is_root() && existing.gid() != 0).then(|| existing.gid())
+}
+
+/// Returns only if the program cannot be started. The new process has never held the token.
+fn exec_serve(args: &JoinArgs) -> anyhow::Error {
+    let program = std::env::current_exe().unwrap_or_else(|_| "castor".into());
+    let mut serve = std::process::Command::new(program);
+    serve.arg("serve").arg("--config").arg(&args.config);
+    // So that `castor doctor` can report that the token is within the server's reach.
+    serve.env(TOKEN_FILE_VARIABLE, &args.token_file);
+    anyhow::Error::from(serve.exec()).context("cannot run `castor serve`")
+}

@@ -1,0 +1,359 @@
+//! `castor token new|renew` and `castor join`: a host becomes a node from one line of text.
+//!
+//! A token has a CA with its key, and a join key. `castor join` signs the host's certificate with the CA, and keeps no signing key.
+//! The join key opens the cluster's current key ring, so a token does not go stale. None of this needs a network or a running node.
+
+mod format;
+mod join;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow};
+use castor_config::clock::{Clock, Rng};
+use castor_config::files::{self, PRIVATE, PUBLIC};
+use castor_config::source::read_bounded;
+use castor_config::types::HostPort;
+use castor_config::value::Value as _;
+use castor_config::{JOIN_CA, JOIN_KEYRING};
+use castor_proto::ids::NodeName;
+use castor_proto::seal::{KeyRing, KeyRole};
+use castor_replication::driver::pki::Authority;
+use clap::{Args, Subcommand};
+use zeroize::Zeroizing;
+
+use super::pki::{cluster_of, node_name, read_authority};
+use super::renewal::split_certificates;
+use super::setup::secrets::{AUTHORITY_DAYS, NODE_DAYS, new_ring};
+use super::{Done, Failure, print, say};
+use format::{Credential, Identity, Token};
+pub(super) use join::{JoinArgs, run as join};
+
+/// The name of the configuration among the files of a token.
+const CONFIG: &str = "castor.toml";
+const FILES_BYTES_MAX: usize = 1 << 20;
+/// Longest token that is read. JSON and base64 make its files longer.
+const TOKEN_BYTES_MAX: u64 = 4 << 20;
+
+/// Creates and replaces the join token, with which `castor join` makes a host a node.
+#[derive(Debug, Args)]
+pub(super) struct TokenArgs {
+    #[command(subcommand)]
+    command: TokenCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TokenCommand {
+    /// Prints a join token for a new cluster, for an existing cluster, or for one node.
+    #[command(after_help = "Examples:\n  castor token new > token\n  \
+        castor token new --dir cluster/authority --seed 10.0.0.1:8445 --files common > token\n  \
+        castor token new --node cas4 --token-file token > cas4.token\n\n\
+        Without --node, the token contains a CA key: anyone who has it can add nodes and forge \
+        sessions. With --dir, run `castor join --trust-only` on each existing node before the \
+        first host joins.")]
+    New(NewArgs),
+    /// Prints the next of the three tokens that replace a token without logging anybody out.
+    #[command(
+        after_help = "Example:\n  castor token renew --token-file token > token.1\n\n\
+        Give each token to all nodes before you create the next one. The first adds a new CA and \
+        join key, the second signs with the new CA, and the third removes the old ones."
+    )]
+    Renew {
+        /// File with the current token, or - for standard input.
+        #[arg(long, value_name = "FILE", default_value = "-")]
+        token_file: PathBuf,
+    },
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("existing"))]
+struct NewArgs {
+    /// Name of the new cluster, as in cluster.name.
+    #[arg(
+        long,
+        value_name = "NAME",
+        default_value = "castor",
+        conflicts_with = "existing"
+    )]
+    cluster: String,
+    /// Directory with ca.pem and keyring of an existing cluster. The token's CA certificate and
+    /// join key are stored there. With --node, it must also have ca.key.
+    #[arg(long, value_name = "DIR", group = "existing")]
+    dir: Option<PathBuf>,
+    /// File with the token of an existing cluster, or - for standard input. Requires --node.
+    #[arg(long, value_name = "FILE", group = "existing", requires = "node")]
+    token_file: Option<PathBuf>,
+    /// Creates a token for this node alone. It contains the node's certificate, and no CA key.
+    #[arg(long, value_name = "NODE", value_parser = node_name, requires = "existing")]
+    node: Option<NodeName>,
+    /// Address of a node, for cluster.seeds of joining hosts. Can be repeated.
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_seed)]
+    seed: Vec<String>,
+    /// Directory with castor.toml, users.toml and other text files, 1 MiB in all. `castor join`
+    /// installs those that the host does not have.
+    #[arg(long, value_name = "DIR")]
+    files: Option<PathBuf>,
+}
+
+fn parse_seed(text: &str) -> Result<String, String> {
+    let seed = HostPort::from_toml(&text.into(), Path::new(""));
+    seed.map(|seed| seed.to_string())
+        .map_err(|_| format!("expected {}", HostPort::EXPECTED))
+}
+
+pub(super) fn run(args: &TokenArgs) -> Done {
+    let (now, rng) = (Clock::system().wall_ms(), Rng::system());
+    let token = match &args.command {
+        TokenCommand::New(args) => create(args, now, &rng)?,
+        TokenCommand::Renew { token_file } => {
+            let (token, next_step) = renew(read(token_file)?, now, &rng)?;
+            say(next_step);
+            token
+        }
+    };
+    print(&token.format().map_err(anyhow::Error::from)?)
+}
+
+fn create(args: &NewArgs, now: u64, rng: &Rng) -> Result<Token, Failure> {
+    let files = args.files.as_deref().map(read_files).transpose();
+    let files = files.map_err(|error| Failure::Usage(format!("{error:#}")))?;
+    let mut token = match (&args.dir, &args.token_file, &args.node) {
+        (Some(dir), _, Some(node)) => create_for_node(dir, node, now)?,
+        (Some(dir), _, None) => create_for_existing(dir, now, rng)?,
+        (None, Some(file), Some(node)) => {
+            let token = read(file)?;
+            let (name, credential) = (node.to_string(), token.credential_for(node, now)?);
+            Token {
+                identity: Identity::Node { name, credential },
+                ..token
+            }
+        }
+        (None, ..) => {
+            let token = create_signing(&args.cluster, &new_ring(now, rng)?, now, rng);
+            token.map_err(|error| Failure::Usage(error.to_string()))?
+        }
+    };
+    if !args.seed.is_empty() {
+        token.seeds.clone_from(&args.seed);
+    }
+    token.files = files.unwrap_or(token.files);
+    Ok(token)
+}
+
+fn create_signing(cluster: &str, keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<Token> {
+    let ca = create_ca(cluster, now)?;
+    Ok(Token {
+        cluster: cluster.to_owned(),
+        seeds: Vec::new(),
+        cluster_cas: Vec::new(),
+        join_cas: split_certificates(&ca.certificate),
+        keyring: keyring.to_owned(),
+        join_keyring: Some(new_ring(now, rng)?.to_string()),
+        files: BTreeMap::new(),
+        identity: Identity::Signer { ca, next: None },
+    })
+}
+
+fn create_ca(cluster: &str, now: u64) -> anyhow::Result<Credential> {
+    let ca = Authority::create(cluster, now, AUTHORITY_DAYS)?;
+    Ok(Credential {
+        certificate: ca.certificate_pem().to_owned(),
+        key: ca.key_pem().to_owned(),
+    })
+}
+
+/// The cluster's CA allows no intermediate CAs, so the token gets a second CA, and `ca.key` stays where it is.
+fn create_for_existing(dir: &Path, now: u64, rng: &Rng) -> anyhow::Result<Token> {
+    let (cluster, cluster_cas, keyring) = read_cluster(dir)?;
+    if dir.join(JOIN_KEYRING).exists() {
+        return Err(anyhow!(
+            "this cluster already has a token; `castor token renew` replaces it. If it was never used, remove {} and {JOIN_CA}",
+            dir.join(JOIN_KEYRING).display()
+        ));
+    }
+    let token = Token {
+        cluster_cas,
+        ..create_signing(&cluster, &keyring, now, rng)?
+    };
+    let join_keyring = token.join_keyring.as_deref().unwrap_or_default();
+    files::write(
+        &dir.join(JOIN_CA),
+        token.join_cas.concat().as_bytes(),
+        PUBLIC,
+    )?;
+    files::write(&dir.join(JOIN_KEYRING), join_keyring.as_bytes(), PRIVATE)?;
+    say("run `castor join --trust-only` with this token on each existing node");
+    Ok(token)
+}
+
+fn create_for_node(dir: &Path, node: &NodeName, now: u64) -> anyhow::Result<Token> {
+    let (cluster, cluster_cas, keyring) = read_cluster(dir)?;
+    let credential = read_authority(dir)?
+        .issue_joined(node, now, NODE_DAYS)?
+        .into();
+    let join_keyring = read_if_present(&dir.join(JOIN_KEYRING))?;
+    if join_keyring.is_none() {
+        say(&format!(
+            "this cluster has no join key, so the token works only while the nodes have a key of {}; `castor keys export` prints \
+             the current keys",
+            dir.join("keyring").display()
+        ));
+    }
+    Ok(Token {
+        cluster,
+        seeds: Vec::new(),
+        cluster_cas,
+        join_cas: split_certificates(&read_if_present(&dir.join(JOIN_CA))?.unwrap_or_default()),
+        keyring,
+        join_keyring,
+        files: BTreeMap::new(),
+        identity: Identity::Node {
+            name: node.to_string(),
+            credential,
+        },
+    })
+}
+
+/// The name, the CA certificates and the key ring of the cluster in this directory.
+fn read_cluster(dir: &Path) -> anyhow::Result<(String, Vec<String>, String)> {
+    let read = |name: &str| {
+        let path = dir.join(name);
+        read_bounded(&path).with_context(|| format!("cannot read {}", path.display()))
+    };
+    let (cas, keyring) = (read("ca.pem")?, read("keyring")?);
+    let cluster = cluster_of(&cas).context("ca.pem is not the CA of a cluster")?;
+    KeyRing::parse(&keyring).context("keyring")?;
+    Ok((cluster, split_certificates(&cas), keyring))
+}
+
+/// Takes the next step of a replacement. After each step, every node trusts what every other node presents.
+fn renew(mut token: Token, now: u64, rng: &Rng) -> anyhow::Result<(Token, &'static str)> {
+    let (ca, next) = match token.identity {
+        Identity::Signer { ca, next } => (ca, next),
+        Identity::Node { name, .. } => return Err(format::TokenError::ForOneNode(name).into()),
+    };
+    let join_keyring = token
+        .join_keyring
+        .as_deref()
+        .context("the token has no join key")?;
+    let (ca, next, says) = match next {
+        None if token.join_cas.len() == 1 => {
+            let next = create_ca(&token.cluster, now)?;
+            token.join_cas.extend(split_certificates(&next.certificate));
+            token.join_keyring = Some(add_key(join_keyring, now, rng)?);
+            token.keyring = add_key(&token.keyring, now, rng)?;
+            (
+                ca,
+                Some(next),
+                "step 1 of 3: this token adds a new CA and new keys. Give it to all nodes, then renew it",
+            )
+        }
+        Some(next) => (
+            next,
+            None,
+            "step 2 of 3: this token signs with the new CA. Give it to all nodes, then renew it",
+        ),
+        None => {
+            token.join_cas = split_certificates(&ca.certificate);
+            token.join_keyring = Some(drop_previous_key(join_keyring)?);
+            token.keyring = drop_previous_key(&token.keyring)?;
+            (
+                ca,
+                None,
+                "step 3 of 3: when all nodes have this token, the old one is worthless",
+            )
+        }
+    };
+    token.identity = Identity::Signer { ca, next };
+    Ok((token, says))
+}
+
+/// The key file with a new current key. The old one stays as the previous key.
+fn add_key(keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<String> {
+    let old = KeyRing::parse(keyring)?.current().key().clone();
+    let new = KeyRing::parse(&new_ring(now.max(old.created() + 1), rng)?)?;
+    Ok(KeyRing::new(Some(old), new.current().key().clone(), None)?
+        .format()
+        .to_string())
+}
+
+fn drop_previous_key(keyring: &str) -> anyhow::Result<String> {
+    let current = KeyRing::parse(keyring)?.current().key().clone();
+    Ok(KeyRing::new(None, current, None)?.format().to_string())
+}
+
+/// Orders the join keys of the steps of replacements.
+fn generation(join_keys: &KeyRing) -> (u64, bool) {
+    (
+        join_keys.current().key().created(),
+        join_keys.role(KeyRole::Previous).is_none(),
+    )
+}
+
+fn read(file: &Path) -> Result<Token, Failure> {
+    let bytes = if file != Path::new("-") {
+        files::read_whole(file, TOKEN_BYTES_MAX)
+            .with_context(|| format!("cannot read {}", file.display()))?
+    } else if std::io::stdin().is_terminal() {
+        return Err(Failure::Usage(
+            "pass the token on standard input, or name its file with --token-file".to_owned(),
+        ));
+    } else {
+        files::read_stream(std::io::stdin().lock(), TOKEN_BYTES_MAX)
+            .context("cannot read the token")?
+    };
+    let text = castor_config::text::decode(&Zeroizing::new(bytes)).unwrap_or_default();
+    Token::parse(&Zeroizing::new(text)).map_err(|error| Failure::Usage(error.to_string()))
+}
+
+/// The files below a directory, without hidden ones and without the keys of a node.
+fn read_files(dir: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+    let (mut found, mut folders, mut bytes) = (BTreeMap::new(), vec![dir.to_owned()], 0);
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(&folder)
+            .with_context(|| format!("cannot read {}", folder.display()))?
+        {
+            let path = entry?.path();
+            let name = path.strip_prefix(dir)?.to_string_lossy().into_owned();
+            if name == "pki" || name.split('/').any(|part| part.starts_with('.')) {
+                continue;
+            }
+            bytes += name.len();
+            if path.is_dir() {
+                folders.push(path);
+            } else {
+                let text = read_bounded(&path)
+                    .with_context(|| format!("cannot read {}", path.display()))?;
+                bytes += text.len();
+                found.insert(name, text);
+            }
+            anyhow::ensure!(
+                bytes <= FILES_BYTES_MAX,
+                "{} has more than 1 MiB; install large files separately",
+                dir.display()
+            );
+        }
+    }
+    if let Some(Err(error)) = found.get(CONFIG).map(|text| text.parse::<toml::Table>()) {
+        return Err(anyhow!(
+            "{}: {}",
+            dir.join(CONFIG).display(),
+            error.message()
+        ));
+    }
+    Ok(found)
+}
+
+fn read_if_present(path: &Path) -> anyhow::Result<Option<String>> {
+    match read_bounded(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        read => {
+            Ok(Some(read.with_context(|| {
+                format!("cannot read {}", path.display())
+            })?))
+        }
+    }
+}

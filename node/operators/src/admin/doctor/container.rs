@@ -1,0 +1,62 @@
+//! What a node in a container can find out about its volumes.
+
+use std::path::Path;
+
+use castor_config::TOKEN_FILE_VARIABLE;
+
+/// Castor's image sets this variable.
+const IMAGE_VARIABLE: &str = "CASTOR_CONTAINER";
+
+/// Whether this process runs in a container, and the folder will not outlast it.
+pub(super) fn is_ephemeral(folder: &Path) -> bool {
+    let is_container = std::process::id() == 1 || std::env::var_os(IMAGE_VARIABLE).is_some();
+    let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+    is_container
+        && std::fs::read_to_string("/proc/self/mountinfo")
+            .is_ok_and(|mounts| is_on_ephemeral_mount(&mounts, &folder))
+}
+
+/// Whether the file of the join token is within the reach of this process. It is not read.
+pub(super) fn can_read_token() -> bool {
+    let path = std::env::var_os(TOKEN_FILE_VARIABLE);
+    path.is_some_and(|path| rustix::fs::access(path, rustix::fs::Access::READ_OK).is_ok())
+}
+
+/// `mounts` has the format of `/proc/self/mountinfo`. Of several mounts at one place, the last one is visible.
+fn is_on_ephemeral_mount(mounts: &str, folder: &Path) -> bool {
+    let above = mounts.lines().filter_map(|line| {
+        let (mount, filesystem) = line.split_once(" - ")?;
+        let mut fields = mount.split(' ').skip(3);
+        let (source, place) = (fields.next()?, fields.next()?);
+        let is_ephemeral = place == "/"
+            || filesystem.starts_with("tmpfs ")
+            || source.contains("/kubernetes.io~empty-dir/");
+        folder
+            .starts_with(place)
+            .then_some((place.len(), is_ephemeral))
+    });
+    above
+        .max_by_key(|(depth, _)| *depth)
+        .is_some_and(|(_, is_ephemeral)| is_ephemeral)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_volume_outlasts_the_container() {
+        let mounts = "1 0 0:9 / / ro - overlay overlay rw\n\
+            2 1 8:1 /disks/castor-0 /volume rw shared:1 - ext4 /dev/sda1 rw\n\
+            3 1 8:1 /var/lib/kubelet/pods/1/volumes/kubernetes.io~empty-dir/state /empty rw - ext4 /dev/sda1 rw\n\
+            4 2 0:7 / /volume/memory rw - tmpfs tmpfs rw\n";
+        let folders = [
+            "/volume/state",
+            "/volume2",
+            "/empty",
+            "/volume/memory/state",
+        ];
+        let ephemeral = folders.map(|folder| is_on_ephemeral_mount(mounts, Path::new(folder)));
+        assert_eq!(ephemeral, [false, true, true, true]);
+    }
+}

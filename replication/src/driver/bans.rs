@@ -1,0 +1,46 @@
+//! Which certificates a ban refuses.
+//!
+//! An orchestrator gives the name of a deleted pod to the next one. So a ban refuses the certificates of that name that a join
+//! token made until the ban, and admits later ones. Every other certificate is refused by its name alone.
+
+use std::collections::BTreeMap;
+
+use castor_proto::ids::{NodeName, WallMs};
+
+/// The banned names, each with the time of its ban.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Bans(BTreeMap<NodeName, WallMs>);
+
+impl Bans {
+    /// Whether a certificate of this node is refused. `joined_at` is when a join token made it, if one did.
+    #[must_use]
+    pub fn refuses(&self, node: &NodeName, joined_at: Option<WallMs>) -> bool {
+        self.0
+            .get(node)
+            .is_some_and(|since| joined_at <= Some(*since))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl FromIterator<(NodeName, WallMs)> for Bans {
+    fn from_iter<T: IntoIterator<Item = (NodeName, WallMs)>>(bans: T) -> Self {
+        Self(bans.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_certificate_that_a_token_made_after_the_ban_is_admitted() {
+        let [banned, other] = ["cas1", "cas2"].map(|name| NodeName::parse(name).unwrap());
+        let bans: Bans = [(banned.clone(), 10)].into_iter().collect();
+        let refused = [None, Some(9), Some(10), Some(11)].map(|at| bans.refuses(&banned, at));
+        assert_eq!(refused, [true, true, true, false]);
+        assert!(!bans.refuses(&other, None));
+    }
+}
