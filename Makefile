@@ -77,6 +77,12 @@ clients: ## signs in with clients of OpenID Connect that others wrote, while nod
 	$(if $(CLIENTS),,$(CARGO) test --locked --package castor-node $(AS_TESTED) --test it -- --ignored oidc:: passkeys::)
 	$(if $(CLIENTS),,$(CARGO) test --locked --package castor-node $(AS_TESTED) --test system -- --ignored passkeys::)
 
+.PHONY: kubernetes
+kubernetes: ## the Helm chart on a real Kubernetes and the Compose file, under load: all, or CASES="2 3"; needs root
+	@.ci/install-tools kubernetes
+	$(CARGO) build --locked --package castor-node $(AS_TESTED)
+	.ci/kubernetes $(TARGET)/debug/castor $(CASES)
+
 .PHONY: clients-dose
 clients-dose:
 	@$(MAKE) --no-print-directory clients CLIENTS="$(CLIENTS_DOSE)"
@@ -107,7 +113,10 @@ advisories: ## known vulnerabilities of dependencies; fetches the RustSec databa
 .PHONY: lints
 lints:
 	@.ci/install-tools lints
-	shellcheck --severity=warning $$(grep -l '^#!/usr/bin/env bash' .ci/*)
+	shellcheck --severity=warning $$(grep -l '^#!/usr/bin/env bash' .ci/*) node/tests/kubernetes/cluster.sh
+	pyflakes3 node/tests/kubernetes
+	mypy --strict --cache-dir $(TARGET)/mypy node/tests/kubernetes
+	.ci/chart
 	$(CARGO) clippy --workspace --all-targets --locked -- -D warnings
 	$(CARGO) clippy --workspace --test system --locked -- -D warnings
 	$(CARGO) clippy $(RACES) --tests -- -D warnings

@@ -40,7 +40,14 @@ fn umask_and_time_zone_change_no_package() {
         )
     };
     let sums = pack("here", "022", "UTC");
-    for kind in [".tar.gz\n", ".deb\n", ".rpm\n", ".oci.tar\n", ".cdx.json\n"] {
+    for kind in [
+        ".tar.gz\n",
+        ".deb\n",
+        ".rpm\n",
+        ".oci.tar\n",
+        ".cdx.json\n",
+        ".chart.tgz\n",
+    ] {
         assert!(sums.contains(kind), "no {kind} in {sums}");
     }
     assert_eq!(sums, pack("there", "077", "Asia/Tokyo"));

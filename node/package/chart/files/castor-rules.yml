@@ -1,0 +1,1 @@
+../../../../monitoring/castor-rules.yml

@@ -1,0 +1,86 @@
+# The URL that users see, such as https://login.example.edu/cas. Required.
+publicUrl: ""
+# The addresses of the ingress controller, such as [10.42.0.0/16]. Required. They may set the client's IP address.
+trustedProxies: []
+# The header with the request id. Set it only if the ingress controller overwrites the header in every request.
+requestIdHeader: ""
+
+# An existing Secret with the output of `castor token new` under the key `token`.
+tokenSecret: castor-token
+# The name that was given to `castor token new --cluster`.
+clusterName: castor
+
+# With three or more, the first three pods are the MFA voters. With fewer, the first pod is the only one.
+replicas: 3
+# How long an update waits after each pod. A voter that could not recover its votes needs 66 s before it votes again.
+minReadySeconds: 70
+
+image:
+  repository: castor
+  # Defaults to the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The text of castor.toml. A change restarts the pods one at a time.
+settings: ""
+# Further environment variables of the server, in the form of a pod spec.
+env: []
+# An existing Secret with the key `users.toml`. Without it, the users file is empty.
+usersSecret: ""
+# An existing ConfigMap with service definitions. They can also be stored in the cluster, with `castor services put`.
+servicesConfigMap: ""
+# Existing Secrets, each mounted at /etc/castor/secrets/NAME, for settings such as an LDAP password file.
+secrets: []
+# An existing TLS Secret for HTTPS from the ingress controller to the pods. Without it, they use plain HTTP.
+tlsSecret: ""
+
+persistence:
+  # Without volumes, stored definitions, second factors, keys and bans are lost if all pods are replaced together.
+  enabled: true
+  size: 1Gi
+  storageClass: ""
+
+# Castor derives its limit on sessions from the memory limit. A CPU limit would delay replication.
+resources:
+  requests:
+    cpu: 100m
+    memory: 512Mi
+  limits:
+    memory: 512Mi
+
+# On OpenShift, set fsGroup to null.
+podSecurityContext:
+  fsGroup: 10001
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+# Sets node.zone from the pod label topology.kubernetes.io/zone, which Kubernetes 1.35 and later copy from the host.
+zoneFromLabel: false
+
+service:
+  type: ClusterIP
+  port: 8443
+
+ingress:
+  enabled: false
+  className: ""
+  annotations: {}
+  # The Secret with the public certificate.
+  tlsSecret: ""
+
+networkPolicy:
+  # Allows replication only between the pods of this release, and logins only from `from`. Outbound traffic is not restricted.
+  enabled: false
+  # Peers in the form of a network policy. If empty, `trustedProxies`.
+  from: []
+
+monitoring:
+  # The addresses that may read /metrics and /status.
+  allow: []
+  # These two need the Prometheus operator.
+  serviceMonitor: false
+  alerts: false
+  # A ConfigMap for the dashboard sidecar of Grafana.
+  dashboard: false
+  labels: {}
