@@ -50,7 +50,7 @@
       ansible.builtin.command: "castor members remove {{ item }}"
       loop: "{{ castor_known | intersect(castor_gone) }}"
       vars:
-        castor_known: "{{ (castor_members.stdout | from_json).members | rejectattr('state', 'equalto', 'banned') | map(attribute='node') | list }}"
+        castor_known: "{{ (castor_members.stdout | from_json).members | rejectattr('state', 'search', 'banned') | map(attribute='node') | list }}"
         castor_gone: "{{ groups['castor_removed'] | default([]) | map('extract', hostvars, 'castor_node_name') | list }}"
       when: not ansible_check_mode
       changed_when: true

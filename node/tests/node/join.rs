@@ -248,6 +248,34 @@ fn a_token_is_replaced_on_running_nodes_and_the_old_one_is_then_refused() {
 }
 
 #[test]
+fn a_lone_node_keeps_its_keys_and_bans_through_a_replacement_of_its_token() {
+    // A pod gets all its files anew. A host keeps them.
+    for options in [&["--force"][..], &[]] {
+        let house = House::new();
+        let mut token = new_token(&house, &[]);
+        let first = found(&house, &token);
+        succeed(ask(&first, "members ban stolen"));
+        let rotated = json(&first, "keys list")["keys"][0]["id"]
+            .as_str()
+            .unwrap()
+            .to_owned();
+        stop(first);
+        for _ in 0..3 {
+            token = succeed(castor_with_input(&["token", "renew"], &token));
+            succeed(join(&house, "cas1", &token, options));
+            let node = house.configured("cas1").start();
+            node.until_ready();
+            assert!(
+                ask(&node, "keys list").out.contains(&rotated)
+                    && ask(&node, "members list").out.contains("stolen"),
+                "{options:?}"
+            );
+            stop(node);
+        }
+    }
+}
+
+#[test]
 fn a_bad_token_writes_nothing() {
     let house = House::new();
     let token = new_token(&house, &[]);

@@ -11,7 +11,7 @@ const FLOORS: [(&str, &[&[&str]]); 3] = [
         &[
             &["testing"],
             &["snapshot", "keys"],
-            &["tickets", "documents", "vote_recovery"],
+            &["tickets", "documents", "vote_recovery", "leave"],
             &["questions"],
         ],
     ),

@@ -338,12 +338,6 @@ mod tests {
             Err(PkiError::Name(_))
         ));
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::driver::tls::{IdentityError, IdentityPem, NodeIdentity};
 
     #[test]
     fn a_certificate_for_several_nodes_is_refused() {
@@ -354,12 +348,15 @@ mod tests {
         let both = ca
             .sign_node(&key, &own, Some(node_host("blue", &other)), now, 1)
             .unwrap();
-        let pem = IdentityPem {
+        let pem = crate::driver::tls::IdentityPem {
             certificate: both.certificate.as_bytes(),
             key: both.key.as_bytes(),
             authority: ca.certificate_pem().as_bytes(),
         };
-        let read = NodeIdentity::from_pem(&pem, "blue", &own, now);
-        assert_eq!(read.err(), Some(IdentityError::SeveralNodes(2)));
+        let read = crate::driver::tls::NodeIdentity::from_pem(&pem, "blue", &own, now);
+        assert_eq!(
+            read.err(),
+            Some(crate::driver::tls::IdentityError::SeveralNodes(2))
+        );
     }
 }

@@ -182,6 +182,7 @@ impl Keeper {
             &["key"],
         )?;
         registry.register(Box::new(created.clone()))?;
+        let unsaved = tokio::sync::Mutex::new(stored.is_being_replaced());
         let keeper = Self(Arc::new(Inner {
             handle,
             live,
@@ -191,7 +192,7 @@ impl Keeper {
             origin: stored.origin,
             state: Mutex::new(stored.state),
             join: watch::Sender::new(stored.join),
-            unsaved: tokio::sync::Mutex::default(),
+            unsaved,
             command: tokio::sync::Mutex::default(),
             created,
         }));

@@ -51,6 +51,12 @@ impl Stored {
         board.set_join_keys(ids_of(self.join.as_deref()));
     }
 
+    /// Whether the ring is that of a token that is being replaced. The state must then be written even if nothing changes: the last
+    /// token has only the new key, and a state that has never met that key would be taken for that of another cluster.
+    pub(super) fn is_being_replaced(&self) -> bool {
+        self.join.is_some() && self.origin.len() > 1
+    }
+
     /// The ring in force.
     pub fn ring(&self) -> &Arc<KeyRing> {
         &self.ring

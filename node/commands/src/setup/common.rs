@@ -46,8 +46,8 @@ const OWN: [&str; 15] = [
     "cluster.ca_file",
     "cluster.keyring_file",
 ];
-/// Files that `install` puts into the folder of a node, and that no other node may have.
-const INSTALLED: [&str; 7] = [
+/// Files that `install` and `castor join` put into the folder of a node, and that no other node may have.
+const INSTALLED: [&str; 9] = [
     "castor.toml",
     "pki/ca.pem",
     "pki/keyring",
@@ -55,6 +55,8 @@ const INSTALLED: [&str; 7] = [
     "pki/node.key",
     "pki/http.pem",
     "pki/http.key",
+    "pki/join-ca.pem",
+    "pki/join-keyring",
 ];
 /// The plan decides about these.
 const PLANNED: [&str; 4] = [

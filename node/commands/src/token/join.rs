@@ -1,6 +1,7 @@
 //! `castor join`: writes the files of a node from a join token. It checks everything before it writes the first file.
 
-use std::os::unix::fs::MetadataExt as _;
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 
@@ -171,9 +172,12 @@ fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, V
     };
     NodeIdentity::from_pem(&pem, &token.cluster, &node, now)
         .context("the token gives no usable certificate")?;
+    // The stored keys descend from the ring that the node has. With another ring, its next start would discard them.
+    if args.force || !args.dir.join("keyring").exists() {
+        planned.push(file("keyring", token.keyring.clone(), true));
+    }
     planned.extend([
         file("ca.pem", trusted, false),
-        file("keyring", token.keyring.clone(), true),
         file("node.key", credential.key, true),
         file("node.pem", credential.certificate, false),
     ]);
@@ -261,14 +265,24 @@ fn write(file: &NewFile) -> anyhow::Result<()> {
         .filter(|folder| *folder != Path::new(""))
         .unwrap_or(Path::new("."));
     let group = service_group(folder);
-    std::fs::create_dir_all(folder)
-        .with_context(|| format!("cannot create {}", folder.display()))?;
+    create_folder(folder, group).with_context(|| format!("cannot create {}", folder.display()))?;
     let mode = match (file.is_secret, group) {
         (false, _) => PUBLIC,
         (true, Some(_)) => FOR_GROUP,
         (true, None) => PRIVATE,
     };
     files::write_for_group(&file.path, file.text.as_bytes(), mode, group)
+}
+
+fn create_folder(folder: &Path, group: Option<u32>) -> std::io::Result<()> {
+    let is_missing = |folder: &&Path| *folder != Path::new("") && !folder.exists();
+    let missing: Vec<&Path> = folder.ancestors().take_while(is_missing).collect();
+    std::fs::create_dir_all(folder)?;
+    for folder in missing.into_iter().filter(|_| group.is_some()) {
+        std::os::unix::fs::chown(folder, None, group)?;
+        std::fs::set_permissions(folder, Permissions::from_mode(0o750))?;
+    }
+    Ok(())
 }
 
 /// The group by which the service reads what root writes: that of the nearest existing directory, as the packages set it.

@@ -263,7 +263,8 @@ fn renew(mut token: Token, now: u64, rng: &Rng) -> anyhow::Result<(Token, &'stat
             (
                 ca,
                 None,
-                "step 3 of 3: when all nodes have this token, the old one is worthless",
+                "step 3 of 3: give this token to all nodes. Then run `castor keys rotate` and remove the older keys, because the \
+                 old token contains one of them",
             )
         }
     };
