@@ -18,7 +18,8 @@
 //!    session, and returns the services for single logout.
 //! 5. **Expiry.** Each node deletes tickets and tombstones by ticket time, without a message.
 //!
-//! Anti-entropy repairs what a stream has missed, and a restarted node bootstraps from its peers.
+//! Anti-entropy repairs what a stream has missed, and a restarted node bootstraps from its peers. The page of [`engine`]
+//! lists the module of each algorithm, with consensus and membership.
 //!
 //! `cargo run -p castor-replication --example three_nodes` does steps 1 to 4 with three nodes on loopback.
 

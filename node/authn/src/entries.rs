@@ -66,7 +66,7 @@ impl std::fmt::Display for Mistake {
             }
             Some((before, rest)) => {
                 let after = rest.rsplit_once('"').map_or("", |(_, after)| after);
-                format!("{before}a text{after}")
+                format!("{before}a string{after}")
             }
             None => self.says.clone(),
         };

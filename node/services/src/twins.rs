@@ -222,7 +222,7 @@ mod tests {
         let second = single("3", r"^https://a\.edu/sp$");
         let says = twin(&["3"], std::slice::from_ref(&second));
         assert!(
-            says[0].contains("Wiki (definition 1) is for https://a.edu/sp already"),
+            says[0].contains("Wiki (definition 1) already exists for https://a.edu/sp"),
             "{says:?}"
         );
         let none: &[String] = &[];
@@ -299,7 +299,7 @@ mod tests {
                 &[wanted],
             )
         };
-        assert!(twin(client("2", "a"))[0].contains("is for client a already"));
+        assert!(twin(client("2", "a"))[0].contains("already exists for client a"));
         assert!(twin(client("2", "b")).is_empty());
     }
 

@@ -282,8 +282,8 @@ fn an_import_names_all_refused_definitions_at_once_and_so_does_its_trial() {
     let folder = operator.house.shown("new");
     let import = |more: &[&str]| operator.run(&[&["services", "import", &folder], more].concat());
     let twins = [
-        "Courses (definition 2): Moodle (definition 1) is for https://moodle.example.org/sp",
-        "Marks (definition 4): Grades (definition 3) is for https://grades.example.org/sp",
+        "Courses (definition 2): Moodle (definition 1) already exists for https://moodle.example.org/sp",
+        "Marks (definition 4): Grades (definition 3) already exists for https://grades.example.org/sp",
     ];
     let (real, trial) = (import(&[]), import(&["--dry-run"]));
     assert_eq!((real.code, trial.code), (1, 1), "{real:?} {trial:?}");

@@ -30,7 +30,8 @@ pub(super) fn examine(status: &Status) -> Outcome {
     let cut_off = (is_cut_off && status.state == "ready").then(|| {
         let missing = status.missing().join(", ");
         let says = format!("{node} reaches no majority of the cluster. It lacks {missing}.");
-        let remedy = "If they run, open the UDP port of `cluster.listen` between them and this node in both directions.";
+        let remedy = "If they run, open the UDP port of `cluster.listen` between them and this node in both directions. \
+                      If they refuse this node, `castor status` says why.";
         finding("node-isolated", says, remedy)
     });
     Outcome::of(blocked.into_iter().chain(cut_off).chain(seeds).collect())
@@ -40,7 +41,8 @@ fn remedy(seed: &Seed) -> &'static str {
     match seed.problem.as_str() {
         "unresolved" => "Correct the name in `cluster.seeds`, or repair DNS.",
         "refused" => {
-            "Compare CA, certificate, key ring, `cluster.name` and `cluster.advertise` with those of that node."
+            "Compare CA, certificate, key ring, `cluster.name` and `cluster.advertise` with those of that node. With a join token, check \
+             that it has not been replaced, and that the other node trusts it (`castor join --trust-only`)."
         }
         _ => {
             "Start that node, open the cluster port in both directions, or remove it from `cluster.seeds`."

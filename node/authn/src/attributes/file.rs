@@ -257,9 +257,9 @@ mod tests {
         for (text, says) in [
             (
                 "{\"bob\": {},\n\"ada\": {\"x\": 1.5, \"badge\": 7}}",
-                "line 2: `x` must be",
+                "line 2: `x` must have",
             ),
-            ("[bob]\n[ada]\nx = {}\nbadge = 7", "line 2: `x` must be"),
+            ("[bob]\n[ada]\nx = {}\nbadge = 7", "line 2: `x` must have"),
             (
                 "{\"bob\": {}, \"ada\": {\"badge\": 7},\n\"ada\": {}}",
                 "line 2: this user is in the file twice",

@@ -248,7 +248,11 @@ fn read(file: &Path, sealed: &Sealed) -> Result<Backup, Failure> {
         )
     };
     let opened = file::open(&bytes, &passphrase);
-    Ok(opened.with_context(|| file.display().to_string())?)
+    let has_passphrase = is_standard(file) && sealed.passphrase_file.is_none();
+    Ok(opened.with_context(|| match has_passphrase {
+        true => "standard input, after its first line with the passphrase".to_owned(),
+        false => file.display().to_string(),
+    })?)
 }
 
 /// The documents, each with its latest version.

@@ -85,7 +85,7 @@ mod tests {
         assert_eq!(
             as_text(&state, now),
             "\nprovider partner (saml)\n  return address: https://sso.example.edu/cas/login/partner\n  metadata: read 10 min ago\n  \
-             its certificate: ends on 2027-01-15\n  last sign-in: none since the nodes started\n  \
+             its certificate: ends on 2027-01-15\n  last login: none since the nodes started\n  \
              last error: 3 days ago: it says \\u{1b}[2J\n"
         );
     }

@@ -293,7 +293,11 @@ mod tests {
         assert_eq!(warning(&found), None);
         found.missing.push("gruops".to_owned());
         let says = warning(&found).unwrap();
-        for part in ["will not get gruops", "unless staff has", "mail, memberOf"] {
+        for part in [
+            "will not receive gruops",
+            "unless staff has",
+            "mail, memberOf",
+        ] {
             assert!(says.contains(part), "{says}");
         }
     }

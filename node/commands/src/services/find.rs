@@ -189,7 +189,10 @@ pub(crate) fn as_text(found: &Found) -> String {
         if let Some(ways) = ways(service) {
             let _ = writeln!(out, "login: {}", harmless(&ways));
         }
-        let _ = writeln!(out, "releases: {}", harmless(&names));
+        // The scopes of an OIDC client release claims without a policy.
+        if service.oidc.is_none() || !trial::releases(&service.release).is_empty() {
+            let _ = writeln!(out, "releases: {}", harmless(&names));
+        }
     }
     if let Some(released) = found
         .person

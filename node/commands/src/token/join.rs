@@ -33,7 +33,8 @@ const FOR_GROUP: u32 = 0o640;
     castor join --trust-only < token\n  castor join --token-file /run/secrets/token --no-config --serve\n\n\
     The command needs no network. Run it again to renew the certificate, or to install a renewed \
     token; a running node reloads the files. Exit codes: 0 done, 1 a file cannot be written, 2 the \
-    token is damaged, replaced or of another cluster, and nothing was written."
+    token is damaged, or does not fit this host's files, and nothing was written. On a host without \
+    files, a replaced token is only noticed when the peers refuse the node."
 )]
 pub(crate) struct JoinArgs {
     /// File with the token, or - for standard input.
@@ -78,7 +79,7 @@ enum Refusal {
         configured: String,
     },
     #[error(
-        "{0} belongs to another cluster, or the token has been replaced. Use the current token, or --force to move this host to the cluster of this one"
+        "{0} belongs to another cluster, or the token has been replaced. Use the current token, or --force if this is the current token or the host moves to another cluster"
     )]
     Foreign(String),
     #[error("the token has been replaced: {0} is from a later one. Use the current token")]

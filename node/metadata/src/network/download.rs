@@ -116,7 +116,7 @@ pub(super) mod tests {
         let body = zip(&[b' '; 10_000]);
         assert_eq!(unzipped_length(&body), Some(10_000));
         assert_eq!(unzip(&body, 10_000).unwrap(), [b' '; 10_000]);
-        assert!(unzip(&body, 9_999).unwrap_err().contains("longer than"));
+        assert!(unzip(&body, 9_999).unwrap_err().contains("larger than"));
         let cut = unzip(&body[..body.len() - 5], 10_000);
         assert!(cut.unwrap_err().contains("not valid gzip"));
         assert_eq!(unzipped_length(b"<?xml version"), None);

@@ -156,7 +156,7 @@ fn answers_carry_state_and_issuer() {
     sender.redirect_uri.push_str("?x=y");
     sender.state = None;
     let expected = "https://app.example.org/cb?x=y&error=login_required\
-        &error_description=nobody%20is%20signed%20in%2C%20and%20no%20page%20may%20be%20shown";
+        &error_description=login%20is%20required%2C%20but%20prompt%20is%20none";
     let answer = sender.answer(None, Err(Error::LoginRequired));
     assert_eq!(answer, Answer::Redirect(expected.to_owned()));
 

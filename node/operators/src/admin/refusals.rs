@@ -333,8 +333,13 @@ impl Admin {
 fn for_help_desk(refusal: Refusal) -> Refusal {
     let mut reasons = Reason::ALL.iter();
     let reason = reasons.find(|reason| reason.name() == refusal.reason);
+    // The text about a wrong redirect URI has no details of the request.
+    let says = match refusal.registered.is_empty() {
+        true => reason.map_or("", |reason| reason.says()),
+        false => &refusal.says,
+    };
     let plain = Refusal {
-        says: reason.map_or("", |reason| reason.says()).to_owned(),
+        says: says.to_owned(),
         address: None,
         ..refusal
     };

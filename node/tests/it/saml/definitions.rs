@@ -25,7 +25,7 @@ async fn a_second_definition_for_an_application_is_refused() {
     let (code, says) = put(2, "Courses", r"^https://moodle\.example\.edu/sp$").await;
     assert_eq!(code, 400, "{says}");
     assert!(
-        says.contains("Moodle (definition 1) is for https://moodle.example.edu/sp already"),
+        says.contains("Moodle (definition 1) already exists for https://moodle.example.edu/sp"),
         "{says}"
     );
     assert_eq!(put(1, "Moodle, at the new place", entity_id).await.0, 200);

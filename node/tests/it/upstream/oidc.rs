@@ -316,7 +316,7 @@ async fn a_fresh_sign_in_is_asked_for_and_checked() {
         for old in [json!({}), json!({ "auth_time": now - 600 })] {
             assert_refused(
                 &stage.sign_in(&mut Browser::new(), ("a", login), old).await,
-                "needs a fresh login",
+                "needs a new sign-in",
             );
         }
         let back = stage

@@ -629,7 +629,7 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "cas.authn.attribute-repository.core.default-attributes-to-release[0]=uid",
         "not supported",
         true,
-        "uid there",
+        "uid to every service",
     ),
     (
         "cas.authn.attribute-repository.core.default-attributes-to-release=",

@@ -337,7 +337,8 @@ fn the_documented_configurations_are_these() {
     let (name, address) = plan.nodes.first_key_value().unwrap();
     let node = configuration(&plan, name, *address).render().unwrap();
     let cluster = include_str!("../../../../../docs/operating/cluster.md");
-    assert_eq!(shown(cluster, "```toml\n"), node);
+    let (_, section) = cluster.split_once("\n## Configuration\n").unwrap();
+    assert_eq!(shown(section, "```toml\n"), node);
     let page = include_str!("../../../../../docs/reference/proxies.md");
     assert_eq!(shown(page, "```nginx\n"), nginx(&plan).render().unwrap());
     let first = include_str!("../../../../../docs/operating/first-cluster.md");
