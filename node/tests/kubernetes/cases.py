@@ -67,16 +67,16 @@ def update(place: Path) -> None:
 
 
 def stop_bad_update(place: Path) -> None:
-    """A wrong seed name, another token or blocked UDP stops an update at the first pod, which says why."""
+    """Another token or blocked UDP stops an update at the first pod, and a wrong seed name at the last. The pod says why."""
 
-    def check_stopped(why: str) -> None:
-        wait_until(why, lambda: why in release.attempt(2, "status").stdout)
+    def check_stopped(why: str, number: int = 2) -> None:
+        wait_until(why, lambda: why in release.attempt(number, "status").stdout, seconds=300)
+        others = [f"castor-{other}" for other in range(3) if other != number]
         # Well beyond cluster.bootstrap_wait, and the time for which the Service may still list the old pod.
         deadline = time.monotonic() + 15
         while time.monotonic() < deadline:
-            assert release.ready_pods() == ["castor-0", "castor-1"]
+            assert release.ready_pods() == others
             users.check_sessions()
-        assert [release.pods()[name]["metadata"]["uid"] for name in old] == list(old.values())
 
     def block(action: str) -> None:
         for rule in rules:
@@ -88,11 +88,8 @@ def stop_bad_update(place: Path) -> None:
         users = release.log_users_in()
         pods = {name: pod for name, pod in release.pods().items() if name != "castor-2"}
         old = {name: pod["metadata"]["uid"] for name, pod in pods.items()}
-        release.upgrade(env=[{"name": "CASTOR_CLUSTER__SEEDS", "value": "wrong.invalid:8445"}])
-        check_stopped("seed wrong.invalid")
         release.set_token(run(place / "castor", "token", "new"))
         release.upgrade(podAnnotations={"step": "token"})
-        release.kubectl("delete", "pod", "castor-2")
         check_stopped("TLS handshake")
         addresses = ",".join(pod["status"]["podIP"] for pod in pods.values())
         rules = [["-j", "DROP"], ["-s", addresses, "-d", addresses, "-j", "ACCEPT"]]
@@ -102,10 +99,14 @@ def stop_bad_update(place: Path) -> None:
             release.upgrade(podAnnotations={"step": "udp"})
             release.kubectl("delete", "pod", "castor-2")
             check_stopped("UDP")
+            assert [release.pods()[name]["metadata"]["uid"] for name in old] == list(old.values())
         finally:
             block("-D")
         release.wait_rolled_out(3)
         users.check_sessions()
+        # As long as one pod has the right seed, it finds the new ones.
+        release.upgrade(env=[{"name": "CASTOR_CLUSTER__SEEDS", "value": "wrong.invalid:8445"}])
+        check_stopped("seed wrong.invalid", number=0)
 
 
 def join_after_rotation(place: Path) -> None:

@@ -148,3 +148,16 @@ within 20 "the node of the .rpm" on 10.0.0.4 'castor status'
 package 'pgrep -x castor >before && rpm -U --nodeps --replacepkgs castor.rpm && pgrep -x castor | cmp - before'
 package 'rpm -e castor && ! pgrep -x castor && [ ! -e /usr/bin/castor ] && [ -e /etc/castor/pki/node.key ]'
 echo "both packages were installed, upgraded and removed"
+
+# A host with nothing but the package joins by a token, and leaves when it stops.
+mkdir common
+awk '/^```/ { if (shown) exit; shown = $0 == "```toml"; next } shown' "$docs/cluster.md" >common/castor.toml
+for file in users.toml pki/http.pem pki/http.key; do on 10.0.0.4 "cat /etc/castor/$file" >"common/${file#pki/}"; done
+eval "$(grep '^bin/castor token new' "$docs/cluster.md")"
+for host in 1 2; do on 10.0.0.$host 'castor join --trust-only' <token; done
+package 'rm -r /etc/castor /var/lib/castor && rpm -i --nodeps castor.rpm'
+package "$(grep '^castor join' "$docs/cluster.md" | sed 's/ < token//')" <token
+within 30 "the node of the token" on 10.0.0.1 'castor members list | grep "^cas4 .*ready"'
+package 'systemctl stop castor'
+within 20 "a cluster without cas4" on 10.0.0.1 '! castor members list | grep "^cas4 "'
+echo "a host joined by a token, and left"
