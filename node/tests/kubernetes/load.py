@@ -78,7 +78,7 @@ class Browser:
             return f"FAILED login: {status}"
         status, page = self.submit(page, {"code": make_code()})
         # A user without recovery codes gets a notice before the service.
-        return "code" if self.cookies.get("TGC") else f"FAILED code: {status} {re.findall('role=.alert.[^>]*>([^<]*)', page)}"
+        return "code" if self.cookies.get("TGC") else f"FAILED code: {status} {re.findall('(?s)id=.failure.*?<p>(.*?)</p>', page)}"
 
     def visit(self) -> str:
         """Gets a ticket by SSO, and validates it."""
