@@ -398,7 +398,7 @@ groups:
           description: "{{ or $labels.name $labels.instance }} ignores an invalid user, service or setting, or runs without a directory."
           runbook_url: docs/reference/alerts.md#castordegraded
 
-      ## The node cannot [refresh SAML metadata](../operating/saml.md#fetch-metadata). The server does not respond, or the document is older
+      ## The node cannot [refresh SAML metadata](../operating/saml.md#fetch-saml-metadata). The server does not respond, or the document is older
       ## than the previous one, has expired, or is signed with another key. `castor saml list` on the node shows the cause, and when the
       ## last good copy expires. After that, logins to these SPs fail.
       ##
