@@ -211,7 +211,7 @@ def fill_memory(place: Path) -> None:
             if (outcome := load.Browser(users.url, users.ca_file).log_in("large")) != "login":
                 break
         print(f"  after {count} large sessions: {outcome}")
-        assert count > 100 and outcome.endswith("503")
+        assert count > 100 and outcome.endswith("507")
         users.check_sessions()
         check_no_restarts(release)
 
