@@ -5,6 +5,8 @@ x-container: &container
   image: ${CASTOR_IMAGE:-castor:0.2.0}
   read_only: true
   cap_drop: [ALL]
+  # Some versions of runc give a tmpfs the mode of the image's folder, which lets only this group write.
+  group_add: ["0"]
   security_opt: [no-new-privileges]
 
 x-settings: &settings
