@@ -27,7 +27,6 @@ x-node: &node
   environment: *settings
   restart: unless-stopped
   stop_grace_period: 30s
-  tmpfs: [/run/castor:mode=1777]
   networks:
     default:
       aliases: [nodes]
@@ -52,7 +51,7 @@ services:
     <<: *node
     hostname: cas1
     depends_on: {join1: {condition: service_completed_successfully}}
-    volumes: [pki1:/etc/castor/pki:ro, state1:/var/lib/castor, ./config:/etc/castor/config:ro]
+    volumes: [pki1:/etc/castor/pki:ro, state1:/var/lib/castor, /run/castor, ./config:/etc/castor/config:ro]
 
   join2:
     <<: *join
@@ -62,7 +61,7 @@ services:
     <<: *node
     hostname: cas2
     depends_on: {join2: {condition: service_completed_successfully}}
-    volumes: [pki2:/etc/castor/pki:ro, state2:/var/lib/castor, ./config:/etc/castor/config:ro]
+    volumes: [pki2:/etc/castor/pki:ro, state2:/var/lib/castor, /run/castor, ./config:/etc/castor/config:ro]
 
   join3:
     <<: *join
@@ -72,7 +71,7 @@ services:
     <<: *node
     hostname: cas3
     depends_on: {join3: {condition: service_completed_successfully}}
-    volumes: [pki3:/etc/castor/pki:ro, state3:/var/lib/castor, ./config:/etc/castor/config:ro]
+    volumes: [pki3:/etc/castor/pki:ro, state3:/var/lib/castor, /run/castor, ./config:/etc/castor/config:ro]
 
   # Further nodes: docker compose up -d --scale extra=2. Compose has no step before each replica, so these can read the token.
   extra:
@@ -80,8 +79,8 @@ services:
     command: [join, --token-file, /run/secrets/token, --config, /etc/castor/config/castor.toml, --no-config, --serve]
     secrets: [token]
     scale: 0
-    tmpfs: [/run/castor:mode=1777, /etc/castor/pki:mode=1777]
-    volumes: [/var/lib/castor, ./config:/etc/castor/config:ro]
+    tmpfs: [/etc/castor/pki:mode=1777]
+    volumes: [/var/lib/castor, /run/castor, ./config:/etc/castor/config:ro]
 
   proxy:
     image: ${NGINX_IMAGE:-nginx:stable}

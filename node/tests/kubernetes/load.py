@@ -86,7 +86,7 @@ class Browser:
         if "ticket=" not in target:
             return "FAILED: session lost" if status == 200 else f"FAILED ticket: {status}"
         status, answer = self.send("/p3/serviceValidate?" + urlencode({"service": SERVICE, "ticket": target.split("ticket=")[1]}))
-        return "validation" if "authenticationSuccess" in answer else f"FAILED validation: {status}"
+        return "validation" if "authenticationSuccess" in answer else f"FAILED validation: {status} {' '.join(answer.split())[-200:]}"
 
 
 class Users:
@@ -111,7 +111,10 @@ class Users:
 
         def repeat(pause: float, action: Callable[[], str]) -> None:
             while not stop.wait(pause):
-                outcomes.append(action())
+                began = time.time()
+                outcomes.append(outcome := action())
+                if outcome.startswith("FAILED"):
+                    print(f"  {time.strftime('%T', time.gmtime(began))}, after {time.time() - began:.1f} s: {outcome}")
 
         threads = [
             threading.Thread(target=repeat, args=(0.2, lambda: next(browsers).visit())),

@@ -51,7 +51,8 @@ class Release:
     def __exit__(self, failure: object, *_: object) -> None:
         if failure:
             for pod in self.pods():
-                print(f"--- {pod}", attempt("kubectl", "-n", self.namespace, "logs", pod, "--all-containers", "--tail=25").stdout)
+                log = attempt("kubectl", "-n", self.namespace, "logs", pod, "--all-containers").stdout.splitlines()
+                print(f"--- {pod}", *[line for line in log if '"who"' not in line or "FAIL" in line][-100:], sep="\n")
             print(self.kubectl("get", "pods,events")[-3000:])
         if self.proxy:
             self.proxy.terminate()
