@@ -73,7 +73,7 @@ services:
     depends_on: {join3: {condition: service_completed_successfully}}
     volumes: [pki3:/etc/castor/pki:ro, state3:/var/lib/castor, /run/castor, ./config:/etc/castor/config:ro]
 
-  # Further nodes: docker compose up -d --scale extra=2. Compose has no step before each replica, so these can read the token.
+  # Further nodes: docker compose up -d --no-recreate --scale extra=2. Compose has no step before each replica, so these can read the token.
   extra:
     <<: *node
     command: [join, --token-file, /run/secrets/token, --config, /etc/castor/config/castor.toml, --no-config, --serve]

@@ -64,7 +64,7 @@ def scale_up_and_down(place: Path) -> None:
             status = json.loads(attempt(*castor, "status", "--json").stdout or "{}")
             return bool(status.get("healthy")) and len(status["members"]) == 2 + extra
 
-        run(*compose, "up", "--detach", "--scale", f"extra={extra}")
+        run(*compose, "up", "--detach", "--no-recreate", "--scale", f"extra={extra}")
         wait_until(f"{3 + extra} healthy containers", is_healthy)
 
     service = subprocess.Popen(["podman", "system", "service", "--time=0", os.environ["DOCKER_HOST"]])
