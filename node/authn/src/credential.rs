@@ -74,7 +74,7 @@ impl Credential {
     }
 
     /// The password, for handlers only.
-    pub(super) fn password(&self) -> &Zeroizing<String> {
+    pub fn password(&self) -> &Zeroizing<String> {
         &self.password
     }
 }

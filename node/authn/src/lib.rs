@@ -6,6 +6,7 @@
 //! - [`expiry`]: when a password expires
 //! - [`mod@file`]: users from a TOML file
 //! - [`ldap`]: users of a directory
+//! - [`sql`]: users of a database
 //! - [`attributes`]: attributes from further sources
 //! - [`costs`]: the time that the refusal of an unknown name takes
 //! - [`password`]: Argon2id on a few threads of low priority
@@ -30,6 +31,7 @@ pub mod ldap;
 pub mod password;
 mod pools;
 pub mod spelling;
+pub mod sql;
 pub mod throttle;
 
 use std::future::Future;
@@ -203,6 +205,11 @@ pub trait Authenticator: Send + Sync {
     /// Checks a credential. Takes about the same time for an unknown user.
     fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Verdict>;
 
+    /// Takes as long as a wrong password, after no handler has known the name.
+    fn imitate_check<'a>(&'a self, _credential: &'a Credential) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
     /// Whether the user with this name may sign in now, without a password check. The name is that of a session, or one that
     /// somebody has typed.
     fn admit<'a>(&'a self, _username: &'a str) -> BoxFuture<'a, Verdict> {
@@ -352,6 +359,11 @@ impl Chain {
     pub async fn authenticate(&self, credential: &Credential) -> Decision {
         let began = clock::timer_now();
         let decision = self.decide(credential).await;
+        if decision == Decision::Rejected(Rejection::UnknownUser) {
+            for handler in &self.handlers {
+                handler.imitate_check(credential).await;
+            }
+        }
         if matches!(decision, Decision::Rejected(_)) {
             self.even_out(began).await;
         }

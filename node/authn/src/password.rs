@@ -57,6 +57,12 @@ pub struct Cost {
     pub lanes: u32,
 }
 
+impl Cost {
+    pub(super) fn is_too_high(self) -> bool {
+        self.memory_kib > MEMORY_KIB_MAX || self.passes > PASSES_MAX || self.lanes > LANES_MAX
+    }
+}
+
 /// Why a stored hash is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HashError {
@@ -72,6 +78,12 @@ pub enum HashError {
          t={PASSES_MAX}, p={LANES_MAX}"
     )]
     Cost,
+}
+
+/// A hash that the threads of a [`HashPool`] can check.
+pub trait Verifier: Send + Sync + 'static {
+    /// Whether a password matches. `memory` is for Argon2, and may contain old data.
+    fn verify_in(&self, password: &[u8], memory: &mut Vec<Block>) -> bool;
 }
 
 /// A stored hash, parsed and checked.
@@ -104,7 +116,7 @@ impl StoredHash {
             passes: params.t_cost(),
             lanes: params.p_cost(),
         };
-        if cost.memory_kib > MEMORY_KIB_MAX || cost.passes > PASSES_MAX || cost.lanes > LANES_MAX {
+        if cost.is_too_high() {
             return Err(HashError::Cost);
         }
         let (Some(salt), Some(hash)) = (phc.salt, phc.hash) else {
@@ -138,8 +150,9 @@ impl StoredHash {
     pub fn verify(&self, password: &[u8]) -> bool {
         self.verify_in(password, &mut Vec::new())
     }
+}
 
-    /// Like [`StoredHash::verify`], but uses memory that may contain old data.
+impl Verifier for StoredHash {
     fn verify_in(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
         let mut out = Zeroizing::new(vec![0u8; self.hash.len()]);
         compute(self.cost, password, &self.salt, &mut out, memory).is_ok()
@@ -198,7 +211,7 @@ pub fn hash(password: &str, cost: Cost, rng: &Rng) -> Result<String, HashError> 
 }
 
 struct Job {
-    stored: Arc<StoredHash>,
+    stored: Arc<dyn Verifier>,
     password: Zeroizing<String>,
     answer: oneshot::Sender<bool>,
 }
@@ -279,12 +292,14 @@ impl HashPool {
     /// [`Busy`] at once if the queue is full.
     pub async fn verify(
         &self,
-        stored: Arc<StoredHash>,
+        stored: Arc<impl Verifier>,
         password: Zeroizing<String>,
     ) -> Result<bool, Busy> {
         let Some(queue) = &self.queue else {
             let password = password.as_bytes();
-            return Ok(measured(&self.spent, || stored.verify(password)));
+            return Ok(measured(&self.spent, || {
+                stored.verify_in(password, &mut Vec::new())
+            }));
         };
         let (answer, answered) = oneshot::channel();
         let job = Job {

@@ -14,7 +14,7 @@ use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;
 use zeroize::Zeroizing;
 
-use super::password::{Busy, HashPool, StoredHash};
+use super::password::{Busy, HashPool, Verifier};
 
 /// Most bytes that one byte can become in either form.
 const GROWTH_MAX: usize = 3;
@@ -101,7 +101,7 @@ impl Spellings {
 /// [`Busy`] at once if the queue is full.
 pub async fn verify(
     pool: &HashPool,
-    hash: &Arc<StoredHash>,
+    hash: &Arc<impl Verifier>,
     typed: &Zeroizing<String>,
     to_the_end: bool,
 ) -> Result<bool, Busy> {
@@ -205,7 +205,7 @@ mod tests {
         let pool = HashPool::in_place();
         for made_of in [COMPOSED, APART] {
             let text = hash(made_of, CHEAP, &Rng::seeded(1)).unwrap();
-            let stored = Arc::new(StoredHash::parse(&text).unwrap());
+            let stored = Arc::new(crate::password::StoredHash::parse(&text).unwrap());
             for typed in [COMPOSED, APART] {
                 let typed = Zeroizing::new(typed.to_owned());
                 for to_the_end in [false, true] {

@@ -12,7 +12,8 @@ use super::value::{Mismatch, Value};
 /// Most sources.
 const SOURCES_MAX: usize = 16;
 /// Shortest and longest time for an answer.
-const ANSWER_TIMES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
+pub(super) const ANSWER_TIMES: (Duration, Duration) =
+    (Duration::from_millis(100), Duration::from_secs(60));
 /// For how long answers can be kept.
 const CACHE_TIMES: (Duration, Duration) = (Duration::ZERO, Duration::from_secs(24 * 60 * 60));
 
@@ -68,6 +69,25 @@ pub struct AttributeSource {
     pub optional: bool,
 }
 
+/// How to connect to a database, and what to ask it.
+#[derive(Clone, Copy, Debug)]
+pub struct DatabaseSettings<'a> {
+    /// `postgresql://USER@HOST/DATABASE` or `mysql://…`.
+    pub url: &'a str,
+    /// The file with the password of that user.
+    pub password_file: Option<&'a Path>,
+    /// Whether the connection is encrypted.
+    pub tls: bool,
+    /// Further CAs to trust.
+    pub ca_file: Option<&'a Path>,
+    /// The query, with placeholders.
+    pub query: &'a str,
+    /// Most connections.
+    pub connections: u32,
+    /// Longest time for an answer.
+    pub answer_time: Duration,
+}
+
 /// Most bytes of attributes in one session, because every node keeps all sessions in memory.
 pub const SESSION_ATTRIBUTES_MAX: usize = 32 * 1024;
 
@@ -84,15 +104,15 @@ pub enum Merge {
     First,
 }
 
-fn yes() -> bool {
+pub(super) fn yes() -> bool {
     true
 }
 
-fn connections() -> u32 {
+pub(super) fn connections() -> u32 {
     5
 }
 
-fn answer_time() -> String {
+pub(super) fn answer_time() -> String {
     "2s".to_owned()
 }
 
@@ -107,6 +127,22 @@ impl AttributeSource {
     /// The text is not such a time.
     pub fn answer_time(&self) -> Result<Duration, String> {
         within(&self.answer_time, ANSWER_TIMES)
+    }
+
+    /// The settings of a source that is a database.
+    ///
+    /// # Errors
+    /// As [`Self::answer_time`].
+    pub fn database(&self) -> Result<DatabaseSettings<'_>, String> {
+        Ok(DatabaseSettings {
+            url: self.url.as_deref().unwrap_or_default(),
+            password_file: self.password_file.as_deref(),
+            tls: self.tls,
+            ca_file: self.ca_file.as_deref(),
+            query: self.query.as_deref().unwrap_or_default(),
+            connections: self.connections,
+            answer_time: self.answer_time()?,
+        })
     }
 
     /// How long an answer is kept.

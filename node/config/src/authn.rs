@@ -5,15 +5,20 @@ use std::path::{Path, PathBuf};
 use super::attributes::AttributeSources;
 use super::ldap::Directories;
 use super::schema::{Reader, section};
+use super::sql::UserDatabases;
 use super::types::{Cidr, Period};
-use super::upstream::Upstreams;
+use super::upstream::{Upstreams, is_protected};
 use super::value::{ListItem, Mismatch, Value, from_string};
 
 section! {
     /// User authentication.
     pub struct Authn("authn") {
-        /// LDAP directories, one `[[authn.ldap]]` table each. Castor searches the users file first,
-        /// then the directories in this order. See [Directories](authentication.md#ldap-settings) for the
+        /// PostgreSQL, MariaDB and MySQL databases with users and password hashes, one
+        /// `[[authn.sql]]` table each. Castor asks them after the users file, in this order. See
+        /// [SQL passwords](authentication.md#sql-password-settings) for the settings of a table.
+        sql: UserDatabases = "", Restart;
+        /// LDAP directories, one `[[authn.ldap]]` table each. Castor searches the users file and the
+        /// databases first, then the directories in this order. See [Directories](authentication.md#ldap-settings) for the
         /// settings of a table.
         ldap: Directories = "", Reload;
         /// Additional attribute sources (databases, files and directories), one
@@ -37,6 +42,8 @@ section! {
     sections {
         /// The users file.
         file: AuthnFile,
+        /// A REST service that checks passwords.
+        rest: AuthnRest,
         /// Password hashing.
         password: AuthnPassword,
         /// Rate limits for failed logins.
@@ -54,6 +61,19 @@ section! {
         /// written in the file. Names that differ only in case must be typed exactly. Must be the
         /// same on every node.
         ignore_case: bool = "false", Shared;
+    }
+}
+
+/// The name of the handler of `authn.rest`.
+pub const REST_HANDLER: &str = "rest";
+
+section! {
+    /// A [REST service that checks passwords](../operating/passwords.md#rest-authentication), as with
+    /// `cas.authn.rest` in Apereo CAS.
+    pub struct AuthnRest("authn.rest") {
+        /// HTTPS URL to which Castor posts the user name and password of users that no other source
+        /// knows. `outbound.ca_file`, `outbound.proxy` and `outbound.timeout` apply.
+        url: Option<String> = "", Restart;
     }
 }
 
@@ -99,9 +119,17 @@ section! {
 }
 
 impl Authn {
-    /// Whether `Jane` and `jane` can be two people. Directories do not tell them apart.
+    /// Whether `Jane` and `jane` can be two users. Directories do not tell them apart, and a REST service may not.
     pub fn case_matters(&self) -> bool {
-        self.ldap.0.is_empty() && !self.file.ignore_case
+        self.ldap.0.is_empty() && self.rest.url.is_none() && !self.file.ignore_case
+    }
+
+    /// The names of the handlers after the users file, in the order in which they are asked.
+    pub fn later_handlers(&self) -> Vec<&str> {
+        let databases = self.sql.0.iter().map(|one| one.name.as_str());
+        let directories = self.ldap.0.iter().map(|one| one.name.as_str());
+        let rest = self.rest.url.as_ref().map(|_| REST_HANDLER);
+        databases.chain(directories).chain(rest).collect()
     }
 
     /// The user name that is meant by a typed one: without blanks around it, and without the domains
@@ -119,24 +147,54 @@ impl Authn {
         name
     }
 
+    fn check_password_sources(&self, reader: &mut Reader<'_>) {
+        let names = self.later_handlers();
+        let is_repeated = |(place, name): &(usize, &&str)| {
+            names.iter().take(*place).any(|earlier| earlier == *name)
+        };
+        if let Some((_, name)) = names.iter().enumerate().find(is_repeated) {
+            reader.note_key(
+                "authn.sql",
+                &format!(
+                    "name: {name:?} is used twice; give each source of passwords its own name"
+                ),
+            );
+        }
+        let Some(url) = &self.rest.url else { return };
+        if !is_protected(url) {
+            reader.note_key(
+                "authn.rest.url",
+                "would send passwords in plain text; use an https:// URL without a user name",
+            );
+        }
+        if self
+            .ldap
+            .0
+            .iter()
+            .any(|one| one.bind_as.is_some() && one.bind_dn.is_none())
+        {
+            reader.note_key("authn.rest.url", "cannot follow a directory without bind_dn, because Castor could not tell whose user a name is; set bind_dn");
+        }
+    }
+
     /// Notes values that do not fit together.
     pub(super) fn check(&self, reader: &mut Reader<'_>) {
         self.throttle.check(reader);
+        self.check_password_sources(reader);
         let sources = self.attributes.0.iter().map(|source| &source.name);
-        for name in sources.filter(|name| self.ldap.0.iter().any(|other| other.name == **name)) {
+        for name in sources.filter(|name| self.later_handlers().contains(&name.as_str())) {
             let says = format!(
-                "{name:?} is also the name of a directory in authn.ldap; give each its own name"
+                "{name:?} is also the name of a directory or database with users; give each its own name"
             );
             reader.note_key("authn.attributes", &says);
         }
         let wanted = self.attributes.0.iter().flat_map(|source| &source.handlers);
-        let is_there = |name: &&String| {
-            *name == "file" || self.ldap.0.iter().any(|other| other.name == **name)
-        };
+        let is_there =
+            |name: &&String| *name == "file" || self.later_handlers().contains(&name.as_str());
         for name in wanted.filter(|name| !is_there(name)) {
             let says = format!(
                 "handlers: there is no handler {name:?}; use \"file\" or the name of a directory \
-                 in authn.ldap"
+                 in authn.ldap or of a database in authn.sql"
             );
             reader.note_key("authn.attributes", &says);
         }

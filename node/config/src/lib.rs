@@ -40,6 +40,7 @@ mod saml;
 pub mod schema;
 mod services;
 pub mod source;
+mod sql;
 pub mod text;
 mod tickets;
 pub mod types;
@@ -57,9 +58,11 @@ use castor_proto::ids::NodeName;
 /// Boxes the future of an `async fn`. Use it on large functions that other crates await: the compiler builds an unboxed
 /// future again in each of them, with everything that it awaits.
 pub use async_recursion::async_recursion as boxed;
-pub use attributes::{AttributeSource, AttributeSources, Merge, SESSION_ATTRIBUTES_MAX};
+pub use attributes::{
+    AttributeSource, AttributeSources, DatabaseSettings, Merge, SESSION_ATTRIBUTES_MAX,
+};
 pub use audit::Audit;
-pub use authn::{Authn, AuthnFile, AuthnPassword, AuthnThrottle};
+pub use authn::{Authn, AuthnFile, AuthnPassword, AuthnRest, AuthnThrottle, REST_HANDLER};
 pub use cluster::{Cluster, JOIN_CA, JOIN_KEYRING};
 pub use cluster_settings::{Settings, Shared, Unfit};
 pub use console::{Console, Operator};
@@ -81,6 +84,7 @@ pub use passkeys::Passkeys;
 pub use saml::{AttributeValue, AttributeValues, Saml, SubjectId};
 pub use services::Services;
 pub use source::Sources;
+pub use sql::{HashFormat, UserDatabase, UserDatabases};
 pub use tickets::{Tickets, TicketsRememberMe, TicketsSt, TicketsTgt};
 pub use types::{ByteSize, Cidr, Listen, Period};
 pub use validation::Validation;

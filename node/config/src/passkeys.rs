@@ -43,6 +43,23 @@ impl Passkeys {
                  replayed",
             );
         }
+        if let Some(one) = config
+            .authn
+            .sql
+            .0
+            .iter()
+            .find(|one| one.id_column.is_none())
+        {
+            needs(&format!(
+                "the database {} has no id_column, so a passkey would also work for a later user with the same name; set it",
+                one.name
+            ));
+        }
+        if config.authn.rest.url.is_some() {
+            needs(
+                "cannot be used with authn.rest, because Castor cannot ask it without a password whether a user may still log in",
+            );
+        }
         let mut directories = config.authn.ldap.0.iter();
         if let Some(one) =
             directories.find(|one| one.person_id.as_deref().map(str::trim) == Some(""))

@@ -22,6 +22,7 @@ use castor_authn::costs::NameKey;
 use castor_authn::file::FileAuthenticator;
 use castor_authn::ldap::LdapAuthenticator;
 use castor_authn::password::HashPool;
+use castor_authn::sql::SqlAuthenticator;
 use castor_cluster::keys::Stored;
 use castor_config::clock::{Clock, Rng};
 use castor_config::pem;
@@ -53,6 +54,8 @@ pub struct Checked {
     pub admin_group: Option<u32>,
     /// The users file.
     pub users: Arc<FileAuthenticator>,
+    /// The databases with users.
+    pub databases: Vec<Arc<SqlAuthenticator>>,
     /// The directories.
     pub directories: Vec<Arc<LdapAuthenticator>>,
     /// The sources of attributes.
@@ -112,6 +115,8 @@ pub fn check(loaded: Loaded, clock: &Clock, rng: &Rng) -> Result<Checked, Vec<Pr
     let users = users
         .map_err(|says| note(Problem::about(says, [file])))
         .ok();
+    let users =
+        users.and_then(|users| Some((databases(config, &users).map_err(&mut note).ok()?, users)));
     let directories = directories(config);
     let directories =
         directories.map_err(|says| note(Problem::about(says, files_of_accounts(config))));
@@ -139,7 +144,7 @@ pub fn check(loaded: Loaded, clock: &Clock, rng: &Rng) -> Result<Checked, Vec<Pr
             Some(identity),
             Some(keys),
             Some(admin_group),
-            Some(((users, (directories, sources)), upstreams)),
+            Some((((databases, users), (directories, sources)), upstreams)),
             Some(services),
             Some(web),
             Some(()),
@@ -151,6 +156,7 @@ pub fn check(loaded: Loaded, clock: &Clock, rng: &Rng) -> Result<Checked, Vec<Pr
             keys,
             admin_group,
             users,
+            databases,
             directories,
             sources,
             upstreams,
@@ -273,6 +279,14 @@ pub fn warnings(loaded: &Loaded) -> Vec<String> {
     let mut found: Vec<String> = keys
         .chain(upstreams.map(|path| ("authn.upstream", path)))
         .chain(secrets)
+        .chain(
+            config
+                .authn
+                .sql
+                .0
+                .iter()
+                .filter_map(|one| Some(("authn.sql", one.password_file.as_ref()?))),
+        )
         .chain(directories)
         .chain(sources)
         .filter_map(|(key, path)| exposed(key, path))
@@ -284,9 +298,20 @@ pub fn warnings(loaded: &Loaded) -> Vec<String> {
             folder.display()
         ));
     }
+    found.extend(weak_hashes(config));
     found.extend(everybody_has_one_address(config));
     found.extend(people_without_mail(config));
     found
+}
+
+fn weak_hashes(config: &Config) -> impl Iterator<Item = String> {
+    let weak = config
+        .authn
+        .sql
+        .0
+        .iter()
+        .filter(|one| one.allow_weak_hashes);
+    weak.map(|one| format!("authn.sql ({}): allow_weak_hashes: anyone who reads the table can recover most passwords; move to bcrypt or Argon2", one.name))
 }
 
 /// Warns if people of a directory cannot be told by mail what happens to their second factors.
@@ -518,8 +543,24 @@ fn users(
     let path = config.authn.file.path.clone();
     FileAuthenticator::open(path, Arc::new(pool), key, rng.clone())
         .map(|users| users.ignoring_case(config.authn.file.ignore_case))
-        .map(|users| Arc::new(users.before_others(!config.authn.ldap.0.is_empty())))
+        .map(|users| Arc::new(users.before_others(!config.authn.later_handlers().is_empty())))
         .map_err(|error| format!("authn.file.path: {}", one_line(&error.to_string())))
+}
+
+fn databases(
+    config: &Config,
+    users: &FileAuthenticator,
+) -> Result<Vec<Arc<SqlAuthenticator>>, Problem> {
+    let opened = config.authn.sql.0.iter().map(|settings| {
+        let files = [&settings.password_file, &settings.ca_file]
+            .into_iter()
+            .flatten();
+        let opened = SqlAuthenticator::open(settings, Arc::clone(users.pool()));
+        opened
+            .map(Arc::new)
+            .map_err(|says| Problem::about(says, files.map(PathBuf::as_path)))
+    });
+    opened.collect()
 }
 
 type Directories = Vec<Arc<LdapAuthenticator>>;

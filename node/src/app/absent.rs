@@ -1,4 +1,4 @@
-//! Ends the sessions of people who are disabled in their directory or missing from it.
+//! Ends the sessions of people who are disabled in their directory or database, or missing from it.
 //!
 //! Each node checks its share of the signed-in people, all of them within `absent_after`. A missing person stays signed in
 //! while the directory does not answer, returns nobody, or misses many people at once, because then the directory itself
@@ -17,8 +17,9 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
 use super::directories::{Trouble, Troubles};
-use castor_authn::Authenticator as _;
 use castor_authn::ldap::LdapAuthenticator;
+use castor_authn::sql::SqlAuthenticator;
+use castor_authn::{Authenticator as _, Identity, Rejection, Verdict};
 use castor_config::lists::are_few;
 use castor_operators::admin::{Actor, Admin, Filter, LIMIT_MAX};
 use castor_services::authentication::Authentication;
@@ -30,6 +31,84 @@ const FAILURES_MAX: usize = 5;
 
 /// The names of logged-in users, each with the account ids that its sessions have recorded.
 type Users = BTreeMap<String, BTreeSet<String>>;
+
+/// A source whose logged-in users are checked.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Directory(&'a LdapAuthenticator),
+    Database(&'a SqlAuthenticator),
+}
+
+/// What a source says of one user.
+enum Presence {
+    Active(Identity),
+    Disabled,
+    Missing,
+}
+
+impl Source<'_> {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Directory(one) => one.name(),
+            Self::Database(one) => one.name(),
+        }
+    }
+
+    async fn find(self, name: &str) -> Result<Presence, String> {
+        match self {
+            // By the attribute `user_name`, because the name that users type may be another attribute.
+            Self::Directory(one) => match one
+                .directory()
+                .with(one.user_name(), Some(name))
+                .await
+                .map_err(|error| error.to_string())?
+                .as_slice()
+            {
+                [] => Ok(Presence::Missing),
+                [entry] if is_disabled(entry) => Ok(Presence::Disabled),
+                [entry] => Ok(Presence::Active(one.identity(entry))),
+                _ => Ok(Presence::Active(Identity::Untold)),
+            },
+            Self::Database(one) => match one.admit(name).await {
+                Verdict::Accepted(_, details) => Ok(Presence::Active(details.identity)),
+                Verdict::Rejected(Rejection::UnknownUser) => Ok(Presence::Missing),
+                Verdict::Rejected(Rejection::Disabled) => Ok(Presence::Disabled),
+                Verdict::Unavailable(error) => Err(error),
+                _ => Ok(Presence::Active(Identity::Untold)),
+            },
+        }
+    }
+
+    /// Whether it has any user. The query of a database cannot ask that, so a table that is being reloaded logs nobody out.
+    async fn has_users(self) -> bool {
+        let Self::Directory(one) = self else {
+            return false;
+        };
+        let some = one.directory().with(one.user_name(), None::<&str>).await;
+        some.is_ok_and(|some| !some.is_empty())
+    }
+}
+
+/// Checks the users of a database as long as the node runs.
+pub(super) async fn follow_database(
+    database: Arc<SqlAuthenticator>,
+    admin: Admin,
+    handle: Handle,
+    troubles: Troubles,
+) {
+    let (trouble, within) = (troubles.of_one(), database.absent_after());
+    loop {
+        sleep(within / 5 * 4).await;
+        end_absent_once(
+            Source::Database(&database),
+            within,
+            &admin,
+            &handle,
+            &trouble,
+        )
+        .await;
+    }
+}
 
 /// Checks the people of all directories as long as the node runs, also of those that a reload brings. Notes in `troubles` what is
 /// wrong with a directory.
@@ -82,16 +161,26 @@ async fn end_absent(
 ) {
     // The two looks take time as well, so the pause is shorter than `absent_after`.
     let pause = directory.absent_after() / 5 * 4;
-    let again = (directory.absent_after() / 10).min(AGAIN_MAX);
     // Where only people themselves can read their entries, the node cannot look for them later.
     while directory.directory().may_search() {
         sleep(pause).await;
         if directory.may_ask() {
-            let people = signed_in(handle, directory.name()).await;
-            let absent = absent(directory, &people, again, trouble).await;
-            end(admin, directory.name(), absent).await;
+            let within = directory.absent_after();
+            end_absent_once(Source::Directory(directory), within, admin, handle, trouble).await;
         }
     }
+}
+
+async fn end_absent_once(
+    source: Source<'_>,
+    within: Duration,
+    admin: &Admin,
+    handle: &Handle,
+    trouble: &Trouble,
+) {
+    let users = signed_in(handle, source.name()).await;
+    let absent = absent(source, &users, (within / 10).min(AGAIN_MAX), trouble).await;
+    end(admin, source.name(), absent).await;
 }
 
 /// This node's share of the people who signed in with a directory.
@@ -134,7 +223,7 @@ async fn signed_in(handle: &Handle, directory: &str) -> Users {
 /// The people who are disabled or missing in two looks with a pause between them. If more are missing than can have left, the
 /// missing ones do not count.
 async fn absent(
-    directory: &LdapAuthenticator,
+    directory: Source<'_>,
     people: &Users,
     pause: Duration,
     trouble: &Trouble,
@@ -145,6 +234,10 @@ async fn absent(
     let (missing, of) = (first.missing.len(), people.len());
     let have_left = first.shows_people && are_few(missing, of);
     trouble.set((missing > 0 && !have_left).then(|| {
+if let Source::Database(database) = directory {
+return format!("authn.sql: the database {} does not return {missing} of {of} logged-in users that this node has looked up, \
+                 so their sessions continue. If they were deleted on purpose, end their sessions with castor sessions end", database.name());
+}
         format!(
             "authn.ldap: the directory {} does not return {missing} of {of} logged-in users that \
              this node has looked up, so their sessions continue; check base and the rights of \
@@ -190,28 +283,18 @@ struct Look {
 }
 
 /// Looks for people; `None` if the directory does not answer.
-async fn look(directory: &LdapAuthenticator, people: &Users) -> Option<Look> {
+async fn look(directory: Source<'_>, people: &Users) -> Option<Look> {
     let mut look = Look::default();
     let mut failures = 0;
-    // Searches by the attribute `user_name`, because the name that people type to sign in may be another attribute.
-    let called = |name| directory.directory().with(directory.user_name(), name);
     for (name, ids) in people {
-        match called(Some(name)).await {
-            Ok(entries) => match entries.as_slice() {
-                [] => drop(look.missing.insert(name.clone())),
-                [one] if is_disabled(one) => drop(look.disabled.insert(name.clone())),
-                // The name has a new owner.
-                [one]
-                    if !ids.is_empty()
-                        && directory
-                            .identity(one)
-                            .id()
-                            .is_some_and(|id| !ids.contains(id)) =>
-                {
-                    look.missing.insert(name.clone());
-                }
-                _ => look.there = Some(name.clone()),
-            },
+        match directory.find(name).await {
+            Ok(Presence::Missing) => drop(look.missing.insert(name.clone())),
+            Ok(Presence::Disabled) => drop(look.disabled.insert(name.clone())),
+            // The name has a new owner.
+            Ok(Presence::Active(Identity::Id(id))) if !ids.is_empty() && !ids.contains(&id) => {
+                look.missing.insert(name.clone());
+            }
+            Ok(Presence::Active(_)) => look.there = Some(name.clone()),
             Err(error) => {
                 // Log reference: logins/session-check | Castor cannot tell which users have been removed | Check that the directory
                 // responds, and that `bind_dn` can read the users
@@ -226,7 +309,7 @@ async fn look(directory: &LdapAuthenticator, people: &Users) -> Option<Look> {
     }
     look.shows_people = look.there.is_some()
         || !look.disabled.is_empty()
-        || !look.missing.is_empty() && called(None).await.is_ok_and(|some| !some.is_empty());
+        || !look.missing.is_empty() && directory.has_users().await;
     Some(look)
 }
 
@@ -279,7 +362,13 @@ mod tests {
             .iter()
             .map(|&name| (name.to_owned(), BTreeSet::new()))
             .collect();
-        let absent = absent(&directory, &people, Duration::ZERO, &trouble).await;
+        let absent = absent(
+            Source::Directory(&directory),
+            &people,
+            Duration::ZERO,
+            &trouble,
+        )
+        .await;
         (absent.into_iter().collect(), degraded.lines().join("\n"))
     }
 

@@ -67,6 +67,18 @@ impl Assembly {
         let (handle, operators) = (&shared.handle, &routers.operators);
         let changes = shared.people.directories.changes();
         let troubles = directories::Troubles::new(&shared.metrics.degraded);
+        let of_databases: Vec<_> = checked
+            .databases
+            .iter()
+            .map(|one| {
+                tokio::spawn(absent::follow_database(
+                    Arc::clone(one),
+                    operators.clone(),
+                    handle.clone(),
+                    troubles.clone(),
+                ))
+            })
+            .collect();
         let absent = absent::follow_all(changes, operators.clone(), handle.clone(), troubles);
         let leavers = leavers::follow(
             &checked.users,
@@ -111,6 +123,7 @@ impl Assembly {
         let advice = tokio::spawn(operators.clone().follow_capacity());
         documents
             .chain(others)
+            .chain(of_databases)
             .chain(generations)
             .chain(peaks)
             .chain(votes)

@@ -13,15 +13,20 @@ use super::reloads::fingerprint;
 use castor_authn::attributes::Source;
 use castor_authn::file::FileAuthenticator;
 use castor_authn::ldap::LdapAuthenticator;
+use castor_authn::sql::SqlAuthenticator;
 use castor_authn::{Authenticator, InForce};
 use castor_config::{AttributeSource, Authn, Directory};
+use castor_ops::outbound::Outbound;
 use castor_preflight::Checked;
+use castor_upstream::rest::RestAuthenticator;
 
 /// The handlers and sources in force; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct People {
     users: Arc<FileAuthenticator>,
-    /// The users file, and then the directories.
+    databases: Vec<Arc<SqlAuthenticator>>,
+    rest: Option<Arc<RestAuthenticator>>,
+    /// The users file, the databases, the directories and the REST service.
     pub(super) handlers: InForce<dyn Authenticator>,
     pub(super) directories: InForce<LdapAuthenticator>,
     pub(super) sources: InForce<Source>,
@@ -67,8 +72,20 @@ impl<S: Clone + PartialEq, T> Made<S, T> {
 
 impl People {
     /// Begins with what was checked.
-    pub(super) fn new(checked: &Checked, metrics: &Registry) -> Self {
+    ///
+    /// # Errors
+    /// `authn.rest.url` cannot be called.
+    pub(super) fn new(
+        checked: &Checked,
+        outbound: &Outbound,
+        metrics: &Registry,
+    ) -> Result<Self, String> {
         let authn = &checked.loaded.config.authn;
+        let rest = authn
+            .rest
+            .url
+            .as_deref()
+            .map(|url| RestAuthenticator::new(url, outbound.clone()).map(Arc::new));
         let directories = authn.ldap.0.iter().zip(&checked.directories);
         let directories = directories.map(|(settings, made)| Made {
             settings: settings.clone(),
@@ -81,8 +98,10 @@ impl People {
             files: fingerprint(&files_of_source(settings)),
             made: Arc::clone(made),
         });
-        Self {
-            handlers: handlers(&checked.users, &checked.directories).into(),
+        let people = Self {
+            databases: checked.databases.clone(),
+            rest: rest.transpose()?,
+            handlers: Vec::new().into(),
             directories: checked.directories.clone().into(),
             sources: checked.sources.clone().into(),
             opened: Arc::new(Mutex::new(Opened {
@@ -91,7 +110,18 @@ impl People {
             })),
             users: Arc::clone(&checked.users),
             metrics: metrics.clone(),
-        }
+        };
+        people.set_handlers(&checked.directories);
+        Ok(people)
+    }
+
+    fn set_handlers(&self, directories: &[Arc<LdapAuthenticator>]) {
+        let mut handlers: Vec<Arc<dyn Authenticator>> = vec![Arc::clone(&self.users) as _];
+        handlers.extend(self.databases.iter().map(|one| Arc::clone(one) as _));
+        handlers.extend(directories.iter().map(|one| Arc::clone(one) as _));
+        handlers.extend(self.rest.iter().map(|one| Arc::clone(one) as _));
+        self.users.set_before_others(handlers.len() > 1);
+        self.handlers.replace(handlers);
     }
 
     /// Puts the directories and sources of this configuration in force. Sign-ins under way end with the earlier ones.
@@ -139,8 +169,7 @@ impl People {
             self.sources.replace(sources);
         }
         if !is_same(&before.0, &directories) {
-            self.users.set_before_others(!directories.is_empty());
-            self.handlers.replace(handlers(&self.users, &directories));
+            self.set_handlers(&directories);
             self.directories.replace(directories);
             tracing::info!("the directories have changed");
         }
@@ -215,16 +244,6 @@ fn metrics_of(of: &Lists, without: &Lists) -> Vec<Box<dyn Collector>> {
 
 fn has<T>(list: &[Arc<T>], wanted: &Arc<T>) -> bool {
     list.iter().any(|one| Arc::ptr_eq(one, wanted))
-}
-
-fn handlers(
-    users: &Arc<FileAuthenticator>,
-    directories: &[Arc<LdapAuthenticator>],
-) -> Vec<Arc<dyn Authenticator>> {
-    let users: Arc<dyn Authenticator> = Arc::clone(users) as _;
-    let directories = directories.iter();
-    let directories = directories.map(|directory| Arc::clone(directory) as _);
-    [users].into_iter().chain(directories).collect()
 }
 
 /// The files whose content a directory keeps.

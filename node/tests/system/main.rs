@@ -34,6 +34,7 @@ mod packages;
 mod pages;
 mod partitions;
 mod passkeys;
+mod password_sources;
 mod passwords;
 mod proxies;
 mod proxying;

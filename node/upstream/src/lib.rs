@@ -10,6 +10,7 @@
 //! | `exchange` | what goes to a provider and comes back, and why that fails |
 //! | `identity` | the rules for who somebody is |
 //! | `calls`, `fetched` | asks a provider, and keeps what it publishes |
+//! | `rest` | a REST service that checks passwords |
 //! | `starts` | limits the sign-ins that begin and never end |
 
 mod calls;
@@ -21,6 +22,7 @@ mod header;
 mod identity;
 mod oidc;
 mod provider;
+pub mod rest;
 mod saml;
 mod starts;
 

@@ -46,8 +46,8 @@ impl std::fmt::Debug for DatabaseAddress {
 
 impl DatabaseAddress {
     /// Parses the address and reads the files that belong to it.
-    pub(super) fn of(settings: &config::AttributeSource) -> Result<Self, String> {
-        let url = settings.url.as_deref().unwrap_or_default();
+    pub(super) fn of(settings: &config::DatabaseSettings<'_>) -> Result<Self, String> {
+        let url = settings.url;
         let wrong = |says: &str| {
             Err(format!(
                 "url: {says}, such as postgresql://castor@db.example.edu/hr"
@@ -71,11 +71,11 @@ impl DatabaseAddress {
         if account.is_none_or(str::is_empty) {
             return wrong("has no user name: put one before the host");
         }
-        let password = match &settings.password_file {
+        let password = match settings.password_file {
             Some(path) => Some(secret(path).map_err(|says| format!("password_file: {says}"))?),
             None => None,
         };
-        let authorities = settings.ca_file.as_deref().map(authorities).transpose()?;
+        let authorities = settings.ca_file.map(authorities).transpose()?;
         let told = |error: sqlx::Error| format!("url: {error}");
         let (place, is_local) = match scheme {
             "postgresql" | "postgres" => {

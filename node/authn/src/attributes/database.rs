@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use castor_proto::ticket::Principal;
 use deadpool::managed::{self, PoolError};
+use prometheus::core::Collector;
 use serde_json::Value;
 use sqlx::mysql::MySqlRow;
 use sqlx::{AssertSqlSafe, Column as _, Executor as _, Row as _, TypeInfo as _, ValueRef as _};
@@ -16,10 +17,10 @@ use super::connections::{
 use super::query::{Dialect, Query};
 use super::{Attributes, merge};
 use crate::ldap::shown;
-use castor_config::{self as config, Merge};
+use castor_config::{DatabaseSettings, Merge};
 
 /// Most rows for one user.
-const ROWS_MAX: usize = 1_000;
+pub(crate) const ROWS_MAX: usize = 1_000;
 
 /// What a source has about a user.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +41,7 @@ const MYSQL: [&str; 2] = ["SELECT * FROM (", "\n) AS castor_row LIMIT "];
 
 /// A database and its query.
 #[derive(Debug)]
-pub(super) struct Database {
+pub(crate) struct Database {
     pool: managed::Pool<Maker>,
     counters: Arc<Counters>,
     query: Query,
@@ -51,17 +52,16 @@ pub(super) struct Database {
 
 impl Database {
     /// Reads the settings without connecting.
-    pub(super) fn open(settings: &config::AttributeSource) -> Result<Self, String> {
+    pub(crate) fn open(settings: &DatabaseSettings<'_>) -> Result<Self, String> {
         let place = DatabaseAddress::of(settings)?;
-        let text = settings.query.as_deref().unwrap_or_default();
         let (dialect, [before, after]) = match &place {
             DatabaseAddress::Postgres(_) => (Dialect::Postgres, POSTGRES),
             DatabaseAddress::MySql(_) => (Dialect::MySql, MYSQL),
         };
-        let query = Query::parse(text, dialect);
+        let query = Query::parse(settings.query, dialect);
         let mut query = query.map_err(|says| format!("query: {says}"))?;
         query.sql = format!("{before}{}{after}{ROWS_MAX}", query.sql);
-        let answer_time = settings.answer_time()?;
+        let answer_time = settings.answer_time;
         let maker = Maker::new(place, settings.tls, answer_time);
         let counters = maker.counters();
         let pool = managed::Pool::builder(maker)
@@ -73,40 +73,54 @@ impl Database {
             pool: pool.map_err(|error| error.to_string())?,
             counters,
             query,
-            columns: settings
-                .name_column
-                .clone()
-                .zip(settings.value_column.clone()),
+            columns: None,
             answer_time,
         })
     }
 
+    /// Reads each row as one attribute, with its name and value in these columns.
+    pub(super) fn with_pairs(self, columns: Option<(String, String)>) -> Self {
+        Self { columns, ..self }
+    }
+
     /// The metrics of its connections.
-    pub(super) fn connections(&self, name: &str) -> Connections {
-        Connections::of(name, self.pool.clone(), Arc::clone(&self.counters))
+    pub(crate) fn connections(&self, name: &str) -> Box<dyn Collector> {
+        Box::new(Connections::of(
+            name,
+            self.pool.clone(),
+            Arc::clone(&self.counters),
+        ))
     }
 
     /// An attribute that the query needs and the user does not have.
-    pub(super) fn lacks(&self, person: &Principal) -> Option<&str> {
+    pub(crate) fn lacks(&self, person: &Principal) -> Option<&str> {
         self.query.lacks(person)
     }
 
     /// The parameters for a user; `None` if one of them is missing.
-    pub(super) fn values(&self, person: &Principal) -> Option<Vec<String>> {
+    pub(crate) fn values(&self, person: &Principal) -> Option<Vec<String>> {
         self.query.values(person)
     }
 
     /// The attributes of the user with these parameters.
     pub(super) async fn ask(self: &Arc<Self>, values: &[String]) -> Result<Answer, String> {
-        let (database, values) = (Arc::clone(self), values.to_vec());
-        // Goes on after the request has ended, because a connection in the middle of an answer cannot be used again.
-        let asked = tokio::spawn(async move { database.rows(&values).await });
-        let rows = asked.await.map_err(|error| error.to_string())??;
+        let rows = self.fetch(values).await?;
         let is_truncated = rows.len() >= ROWS_MAX;
         Ok(Answer {
             attributes: self.collected(rows)?,
             is_truncated,
         })
+    }
+
+    /// The rows for these parameters, at most [`ROWS_MAX`].
+    pub(crate) async fn fetch(
+        self: &Arc<Self>,
+        values: &[String],
+    ) -> Result<Vec<Attributes>, String> {
+        let (database, values) = (Arc::clone(self), values.to_vec());
+        // Goes on after the request has ended, because a connection in the middle of an answer cannot be used again.
+        let asked = tokio::spawn(async move { database.rows(&values).await });
+        asked.await.map_err(|error| error.to_string())?
     }
 
     async fn rows(&self, values: &[String]) -> Result<Vec<Attributes>, String> {

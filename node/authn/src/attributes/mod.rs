@@ -5,7 +5,7 @@
 //! or goes on without it if it is optional.
 
 mod connections;
-mod database;
+pub(super) mod database;
 mod file;
 mod query;
 
@@ -103,7 +103,15 @@ impl Source {
                 let directory = LdapAuthenticator::open(&directory);
                 Kind::Ldap(Box::new(directory.map_err(wrong)?))
             }
-            (None, None) => Kind::Database(Arc::new(Database::open(settings).map_err(wrong)?)),
+            (None, None) => {
+                let database =
+                    Database::open(&settings.database().map_err(wrong)?).map_err(wrong)?;
+                let pairs = settings
+                    .name_column
+                    .clone()
+                    .zip(settings.value_column.clone());
+                Kind::Database(Arc::new(database.with_pairs(pairs)))
+            }
         };
         let attributes = match &kind {
             Kind::Ldap(_) => Vec::new(),
@@ -168,7 +176,7 @@ impl Source {
     /// The metrics of its connections.
     pub fn metrics(&self) -> Vec<Box<dyn Collector>> {
         match &self.kind {
-            Kind::Database(database) => vec![Box::new(database.connections(self.name))],
+            Kind::Database(database) => vec![database.connections(self.name)],
             Kind::Ldap(directory) => directory.metrics(),
             Kind::File(_) => Vec::new(),
         }
@@ -356,7 +364,7 @@ impl Sources {
 }
 
 /// Adds the attributes of a source to those that the user already has.
-fn merge(into: &mut Attributes, found: &Attributes, rule: Merge) {
+pub(super) fn merge(into: &mut Attributes, found: &Attributes, rule: Merge) {
     // An attribute without values does not replace the values of another source.
     for (name, values) in found.iter().filter(|(_, values)| !values.is_empty()) {
         match into.iter_mut().find(|(there, _)| there == name) {

@@ -242,6 +242,11 @@ impl FileAuthenticator {
         self.ignore_case.load(Ordering::Relaxed)
     }
 
+    /// The threads that check passwords, which other handlers share.
+    pub fn pool(&self) -> &Arc<HashPool> {
+        &self.pool
+    }
+
     /// Sets whether further handlers follow this one.
     #[must_use]
     pub fn before_others(self, has_others: bool) -> Self {

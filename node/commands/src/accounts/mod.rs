@@ -27,11 +27,14 @@ use castor_authn::file::FileAuthenticator;
 use castor_authn::ldap::{LdapAuthenticator, rejection_of};
 use castor_authn::password::HashPool;
 use castor_authn::spelling::{composed, composed_secret};
-use castor_authn::{Authenticator as _, Credential, Notice, Verdict};
+use castor_authn::sql::SqlAuthenticator;
+use castor_authn::{Authenticator, Credential, Notice, Verdict};
 use castor_config::clock::{Clock, Rng};
-use castor_config::{self as config, Config};
+use castor_config::{self as config, Config, Live};
+use castor_ops::outbound::{Outbound, OutboundMetrics, Trust};
 use castor_services::service_url::ServiceUrl;
 use castor_services::trial::{Found, TrialPerson};
+use castor_upstream::rest::RestAuthenticator;
 
 /// Tests user accounts.
 #[derive(Debug, Args)]
@@ -42,7 +45,7 @@ pub(super) struct AccountsArgs {
 
 #[derive(Debug, Subcommand)]
 enum AccountsCommand {
-    /// Looks up a user in the users file, the LDAP directories and the attribute sources, as a
+    /// Looks up a user in the users file, databases, LDAP directories and attribute sources, as a
     /// login does, and shows where the user was found and with which attributes. With --upstream,
     /// shows what an external IdP sends about you and which user that maps to.
     #[command(
@@ -82,6 +85,14 @@ struct TestArgs {
     /// Prints JSON.
     #[arg(long)]
     json: bool,
+}
+
+/// The handlers, in the order in which they are asked.
+struct Handlers<'a> {
+    users: Option<&'a FileAuthenticator>,
+    databases: &'a [SqlAuthenticator],
+    directories: &'a [LdapAuthenticator],
+    rest: Option<&'a RestAuthenticator>,
 }
 
 /// The answer of one handler.
@@ -133,17 +144,18 @@ pub(super) fn run(args: &AccountsArgs) -> Done {
     let sources = config.authn.attributes.0.iter().map(Source::open);
     let sources = usable(sources, &mut unusable);
     let users = users(config)?;
+    let (databases, rest) = open_others(config, &mut unusable)?;
+    let handlers = Handlers {
+        users: users.as_ref(),
+        databases: &databases,
+        directories: &directories,
+        rest: rest.as_ref(),
+    };
     let password = args.password.then(password::read).transpose()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let asked = ask_all(
-        users.as_ref(),
-        &directories,
-        &sources,
-        name,
-        password.as_ref(),
-    );
+    let asked = ask_all(&handlers, &sources, name, password.as_ref());
     let mut report = runtime.block_on(asked);
     report.unusable = unusable;
     report.application =
@@ -205,20 +217,49 @@ pub(super) fn users(config: &Config) -> Result<Option<FileAuthenticator>, Failur
     Ok(Some(users.ignoring_case(config.authn.file.ignore_case)))
 }
 
+fn open_others(
+    config: &Config,
+    unusable: &mut Vec<String>,
+) -> Result<(Vec<SqlAuthenticator>, Option<RestAuthenticator>), Failure> {
+    let pool = Arc::new(HashPool::start(1, 1)?);
+    let databases = config
+        .authn
+        .sql
+        .0
+        .iter()
+        .map(|one| SqlAuthenticator::open(one, Arc::clone(&pool)));
+    let rest = config.authn.rest.url.iter().map(|url| {
+        let trust = Trust::from_settings(&config.outbound).map_err(|error| error.to_string())?;
+        let metrics = OutboundMetrics::register(&prometheus::Registry::new())
+            .map_err(|error| error.to_string())?;
+        RestAuthenticator::new(
+            url,
+            Outbound::new(Live::new(config.clone()), trust, metrics),
+        )
+    });
+    Ok((usable(databases, unusable), usable(rest, unusable).pop()))
+}
+
 async fn ask_all(
-    users: Option<&FileAuthenticator>,
-    directories: &[LdapAuthenticator],
+    handlers: &Handlers<'_>,
     sources: &[Source],
     name: &str,
     password: Option<&Zeroizing<String>>,
 ) -> Report {
     let mut report = Report::default();
-    if let Some(users) = users {
+    let mut earlier: Vec<&dyn Authenticator> = Vec::new();
+    if let Some(users) = handlers.users {
         report.handlers.push(ask_file(users, name, password).await);
+        earlier.push(users);
     }
-    for (place, directory) in directories.iter().enumerate() {
-        // As at a sign-in: the handler that knows the name decides, and no other one gets the
-        // password.
+    let databases = handlers
+        .databases
+        .iter()
+        .map(|one| (one as &dyn Authenticator, None));
+    let directories = handlers.directories.iter().map(|one| (one as _, Some(one)));
+    let rest = handlers.rest.map(|one| (one as _, None));
+    for (handler, directory) in databases.chain(directories).chain(rest) {
+        // As at a login: the handler that knows the name decides, and no other one gets the password.
         if report
             .handlers
             .last()
@@ -226,14 +267,14 @@ async fn ask_all(
         {
             break;
         }
-        let mut said = ask(directory, name, password).await;
+        let mut said = match directory {
+            Some(directory) => ask(directory, name, password).await,
+            None => ask_handler(handler, name, password).await,
+        };
         let id = said.person.as_ref().map(|person| person.id.clone());
         if let Some(id) = id.filter(|id| id != name) {
-            let mut taken = match users {
-                Some(users) => users.knows(&id).await == Some(true),
-                None => false,
-            };
-            for earlier in directories.iter().take(place) {
+            let mut taken = false;
+            for earlier in &earlier {
                 taken |= earlier.knows(&id).await == Some(true);
             }
             if taken {
@@ -243,6 +284,7 @@ async fn ask_all(
             }
         }
         report.handlers.push(said);
+        earlier.push(handler);
     }
     let mut handlers = report.handlers.iter();
     let found = handlers.find_map(|said| Some((said.person.clone()?, said.handler)));
@@ -273,40 +315,69 @@ async fn ask_file(
     name: &str,
     password: Option<&Zeroizing<String>>,
 ) -> Said {
-    let said = |outcome: &str, person: Option<Principal>| Said {
-        handler: users.name(),
-        is_unknown: outcome == NOBODY,
-        is_silent: false,
-        outcome: outcome.to_owned(),
-        dn: None,
-        person,
-    };
-    let Some(password) = password else {
-        return match users.person(name.trim()) {
-            Some(person) => said("found", Some(person)),
-            None if users.is_disabled(name.trim()) => {
-                said("found, but disabled: the user cannot log in", None)
-            }
-            None if users.knows(name.trim()).await == Some(true) => said(
-                "found, but cannot log in: castor config check shows what is wrong with the entry",
-                None,
-            ),
-            None => said(NOBODY, None),
-        };
-    };
-    let Ok(credential) = Credential::new(name, password) else {
-        return said(
-            "the name or the password is empty, too long or malformed",
+    if password.is_some() {
+        return ask_handler(users, name, password).await;
+    }
+    let said = |outcome, person| Said::new(users, outcome, person);
+    match users.person(name.trim()) {
+        Some(person) => said("found", Some(person)),
+        None if users.is_disabled(name.trim()) => {
+            said("found, but disabled: the user cannot log in", None)
+        }
+        None if users.knows(name.trim()).await == Some(true) => said(
+            "found, but cannot log in: castor config check shows what is wrong with the entry",
             None,
-        );
+        ),
+        None => said(NOBODY, None),
+    }
+}
+
+async fn ask_handler(
+    handler: &dyn Authenticator,
+    name: &str,
+    password: Option<&Zeroizing<String>>,
+) -> Said {
+    let said = |outcome: &str, person| Said::new(handler, outcome, person);
+    let (verdict, found) = match password.map(|password| Credential::new(name, password)) {
+        None if !handler.finds_names() => {
+            return said(
+                "can check a user only with the password: try --password",
+                None,
+            );
+        }
+        None => (handler.admit(name).await, "found"),
+        Some(Ok(credential)) => (
+            handler.authenticate(&credential).await,
+            "the password is right",
+        ),
+        Some(Err(_)) => {
+            return said(
+                "the name or the password is empty, too long or malformed",
+                None,
+            );
+        }
     };
-    match users.authenticate(&credential).await {
-        Verdict::Accepted(person, _) => said("the password is right", Some(person)),
+    match verdict {
+        Verdict::Accepted(person, _) => said(found, Some(person)),
         Verdict::Rejected(castor_authn::Rejection::UnknownUser) => said(NOBODY, None),
         Verdict::Rejected(why) | Verdict::Told(why) => {
             said(&format!("refused: {}", in_words(why.as_str())), None)
         }
-        Verdict::Busy | Verdict::Unavailable(_) => said("does not answer", None),
+        Verdict::Busy => said("does not answer", None),
+        Verdict::Unavailable(why) => said(&why, None),
+    }
+}
+
+impl Said {
+    fn new(handler: &dyn Authenticator, outcome: &str, person: Option<Principal>) -> Self {
+        Self {
+            handler: handler.name(),
+            is_unknown: outcome == NOBODY,
+            is_silent: false,
+            outcome: outcome.to_owned(),
+            dn: None,
+            person,
+        }
     }
 }
 

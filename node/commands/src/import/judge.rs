@@ -7,6 +7,7 @@ use toml::Value;
 use super::super::Failure;
 use super::super::table::harmless;
 use super::claims;
+use super::databases;
 use super::directories;
 use super::duo;
 use super::old_names::today;
@@ -22,7 +23,12 @@ use castor_config::{self as config, Sources};
 const NAME: &str = "castor.toml";
 
 /// Keys whose values are tables of their own.
-const TABLES: [&str; 3] = [directories::KEY, sources::KEY, upstream::KEY];
+const TABLES: [&str; 4] = [
+    databases::KEY,
+    directories::KEY,
+    sources::KEY,
+    upstream::KEY,
+];
 
 /// Keys that each node has for itself: the old server's would be wrong there.
 const OF_NODE: [&str; 2] = ["http.listen", "services.folder"];
@@ -130,6 +136,11 @@ pub(super) fn import_beside(all: Vec<Property>, has_accounts: bool) -> Result<Im
     if let Some(found) = transformation::found(&all, &placeholders, &mut import.outcomes) {
         let from = "principal-transformation.pattern".to_owned();
         import.keys.insert(transformation::KEY, (found, from));
+    }
+    if let Some(found) = databases::found(&all, &placeholders, &mut import.outcomes) {
+        import
+            .keys
+            .insert(databases::KEY, (found, "cas.authn.jdbc.query".to_owned()));
     }
     if let Some(found) = sources::found(&all, &placeholders, &mut import.outcomes) {
         let from = "cas.authn.attribute-repository".to_owned();

@@ -6,6 +6,7 @@
 //! printed castor.toml has passed the loader of `castor serve`.
 
 mod claims;
+mod databases;
 mod directories;
 mod duo;
 mod group;

@@ -116,9 +116,16 @@ pub(super) const RULES: &[(&str, What)] = &[
     (
         "cas.authn.jdbc.*",
         What::Missing(
-            "database authentication is not supported: move the users to LDAP or the users file",
+            "only cas.authn.jdbc.query is imported: write a query for [[authn.sql]], as in docs/operating/passwords.md",
         ),
     ),
+    (
+        "cas.authn.rest.*",
+        What::Missing(
+            "Castor sends the password as it was typed, to one URL: see docs/operating/passwords.md",
+        ),
+    ),
+    ("cas.authn.rest.uri", What::Map(values::rest_url, true)),
     (
         "cas.authn.pm.*",
         What::Missing(

@@ -193,7 +193,7 @@ fn name(kind: Kind, number: usize) -> String {
 }
 
 /// The address of a database in Castor's form.
-fn url(jdbc: &str, user: &str) -> Result<String, String> {
+pub(super) fn url(jdbc: &str, user: &str) -> Result<String, String> {
     let rest = jdbc.strip_prefix("jdbc:").unwrap_or(jdbc);
     let rest = rest.split(['?', ';']).next().unwrap_or_default();
     let (kind, place) = rest.split_once("://").unwrap_or((rest, ""));

@@ -21,6 +21,13 @@ fn flag(value: &str) -> Result<bool, String> {
     }
 }
 
+pub(super) fn rest_url(value: &str) -> Mapped {
+    match castor_config::upstream::is_protected(value) {
+true => Ok(text("authn.rest.url", value)),
+false => Err("Castor sends passwords only over HTTPS: give the service a certificate, and set authn.rest.url".to_owned()),
+}
+}
+
 pub(super) fn no_consent(value: &str) -> Mapped {
     Ok(vec![("oidc.ask_consent", Value::Boolean(!flag(value)?))])
 }

@@ -77,7 +77,12 @@ fn configured(authn: &Authn) -> (BTreeSet<String>, Vec<String>) {
     };
     let unlisted = sources.iter();
     let unlisted = unlisted.filter(|one| one.ldap.is_none() && one.attributes.is_empty());
-    let unlisted = unlisted.map(|one| one.name.clone());
+    let rest = authn
+        .rest
+        .url
+        .as_ref()
+        .map(|_| castor_config::REST_HANDLER.to_owned());
+    let unlisted = unlisted.map(|one| one.name.clone()).chain(rest);
     let of_providers = authn.upstream.0.iter();
     let of_providers = of_providers.flat_map(|one| one.attributes.values().cloned());
     (

@@ -68,6 +68,8 @@ pub enum Purpose {
     Upstream,
     /// Duo is asked.
     Duo,
+    /// A REST service checks a password.
+    Password,
 }
 
 impl Purpose {
@@ -78,6 +80,7 @@ impl Purpose {
             Self::Metadata => "metadata",
             Self::Upstream => "upstream",
             Self::Duo => "duo",
+            Self::Password => "password",
         }
     }
 }
@@ -269,7 +272,7 @@ impl Shared {
         let began = clock::timer_now();
         let (most, per_host) = (config.max_concurrent, config.max_per_host);
         let (slots, most, per_host) = match call.purpose {
-            Purpose::Upstream | Purpose::Duo => (
+            Purpose::Upstream | Purpose::Duo | Purpose::Password => (
                 &self.login_slots,
                 most.max(LOGINS_MIN),
                 per_host.max(LOGINS_MIN / 2),

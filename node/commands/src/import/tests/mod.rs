@@ -1,6 +1,7 @@
 //! Tests of the import.
 
 mod cases;
+mod databases;
 mod directories;
 mod duo;
 mod files;

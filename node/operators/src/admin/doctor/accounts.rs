@@ -6,7 +6,7 @@ use castor_proto::ticket::Principal;
 use castor_services::Registry;
 use castor_services::oidc::{Grant, Subject};
 
-/// The directories that find a user only with the password.
+/// The directories and the REST service that find a user only with the password.
 pub(super) fn unchecked_directories(config: &Config) -> Vec<String> {
     let unchecked = config
         .authn
@@ -14,7 +14,13 @@ pub(super) fn unchecked_directories(config: &Config) -> Vec<String> {
         .0
         .iter()
         .filter(|one| one.bind_as.is_some() && one.bind_dn.is_none());
-    unchecked.map(|one| one.name.clone()).collect()
+    let rest = config
+        .authn
+        .rest
+        .url
+        .as_ref()
+        .map(|_| castor_config::REST_HANDLER.to_owned());
+    unchecked.map(|one| one.name.clone()).chain(rest).collect()
 }
 
 /// The IdPs whose users have no account.

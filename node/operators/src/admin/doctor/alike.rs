@@ -223,7 +223,9 @@ fn read(path: &Path) -> Vec<u8> {
 }
 
 /// Sections that the last release does not know, each with the key without which it does nothing.
-const SWITCHED: [(&str, &str); 2] = [
+const SWITCHED: [(&str, &str); 4] = [
+    ("authn.rest.", "authn.rest.url"),
+    ("authn.sql", "authn.sql"),
     ("factors.duo.", "factors.duo.host"),
     ("passkeys.", "passkeys.allowed"),
 ];

@@ -1,0 +1,469 @@
+//! Reads and checks the password hashes that other programs have stored.
+//!
+//! A value with a prefix of Spring Security, or in a format that names itself, is read as that. Every cost is limited, because
+//! whoever can write to the table must not be able to occupy the password threads.
+
+use std::num::NonZeroU32;
+
+use argon2::password_hash::phc::PasswordHash;
+use argon2::{Argon2, Block, Params};
+use aws_lc_rs::{digest, pbkdf2};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use castor_config::HashFormat;
+use md5::{Digest as _, Md5};
+use sha_crypt::{PasswordVerifier as _, ShaCrypt};
+use subtle::ConstantTimeEq as _;
+use zeroize::Zeroizing;
+
+use crate::password::{Cost, MEMORY_KIB_MAX, Verifier};
+
+/// Each limit is a few seconds of one processor.
+const BCRYPT_COST_MAX: u32 = 15;
+const PBKDF2_ROUNDS_MAX: u32 = 5_000_000;
+const SHA_CRYPT_ROUNDS_MAX: u32 = 1_000_000;
+const SCRYPT_LANES_MAX: u32 = 4;
+/// A shorter hash could match a wrong password, and a longer one multiplies the cost of PBKDF2.
+const HASH_BYTES: std::ops::RangeInclusive<usize> = 16..=64;
+
+/// Why a stored value cannot be checked. No variant quotes the value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum UnusableHash {
+    #[error(
+        "the password hash is in an unknown format; set hash_format if the value does not name its format"
+    )]
+    Unknown,
+    #[error("the password hash is malformed or truncated")]
+    Malformed,
+    #[error("the cost of the password hash is too high")]
+    Cost,
+    #[error(
+        "the password is stored as plain text or as a digest; set allow_weak_hashes to accept it"
+    )]
+    Weak,
+}
+
+/// How to read values that do not name their format.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct HashRules {
+    pub(super) format: Option<HashFormat>,
+    pub(super) salt_first: bool,
+    pub(super) allow_weak: bool,
+}
+
+/// A stored hash, parsed and within the limits. It has no `Debug`, because it may be the password.
+pub(super) struct ForeignHash {
+    function: Function,
+    salt: Vec<u8>,
+    expected: Zeroizing<Vec<u8>>,
+}
+
+enum Function {
+    Argon2(argon2::Algorithm, argon2::Version, Params),
+    Scrypt(scrypt::Params),
+    Pbkdf2(pbkdf2::Algorithm, NonZeroU32),
+    /// These two libraries take the whole text.
+    Bcrypt(String),
+    ShaCrypt(String),
+    Weak {
+        format: HashFormat,
+        salt_first: bool,
+    },
+}
+
+type Parsed = Result<ForeignHash, UnusableHash>;
+
+impl ForeignHash {
+    /// Reads a stored value. `salt` is that of a column of its own.
+    pub(super) fn parse(stored: &str, salt: &str, rules: HashRules) -> Parsed {
+        let prefixed = stored
+            .strip_prefix('{')
+            .and_then(|rest| rest.split_once('}'));
+        let parsed = match prefixed.and_then(|(id, text)| parse_prefixed(id, text)) {
+            Some(parsed) => parsed,
+            None => parse_self_describing(stored.trim_end()).unwrap_or_else(|| {
+                parse_in_format(
+                    rules.format.ok_or(UnusableHash::Unknown)?,
+                    stored,
+                    salt,
+                    rules.salt_first,
+                )
+            }),
+        }?;
+        match parsed.function {
+            Function::Weak { .. } if !rules.allow_weak => Err(UnusableHash::Weak),
+            _ => Ok(parsed),
+        }
+    }
+
+    fn new(function: Function, salt: &[u8], expected: &[u8]) -> Parsed {
+        let hash = Self {
+            function,
+            salt: salt.to_vec(),
+            expected: Zeroizing::new(expected.to_vec()),
+        };
+        HASH_BYTES
+            .contains(&expected.len())
+            .then_some(hash)
+            .ok_or(UnusableHash::Malformed)
+    }
+
+    fn of_text(function: Function) -> Self {
+        Self {
+            function,
+            salt: Vec::new(),
+            expected: Zeroizing::default(),
+        }
+    }
+}
+
+impl Verifier for ForeignHash {
+    fn verify_in(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
+        let mut out = Zeroizing::new(vec![0; self.expected.len()]);
+        let is_computed = match &self.function {
+            Function::Bcrypt(text) => return bcrypt::verify(password, text).unwrap_or(false),
+            Function::ShaCrypt(text) => {
+                return ShaCrypt::default()
+                    .verify_password(password, text.as_str())
+                    .is_ok();
+            }
+            Function::Argon2(algorithm, version, params) => {
+                memory.resize(params.block_count(), Block::default());
+                let argon2 = Argon2::new(*algorithm, *version, params.clone());
+                argon2
+                    .hash_password_into_with_memory(password, &self.salt, &mut out, memory)
+                    .is_ok()
+            }
+            Function::Scrypt(params) => {
+                scrypt::scrypt(password, &self.salt, params, &mut out).is_ok()
+            }
+            Function::Pbkdf2(algorithm, rounds) => {
+                pbkdf2::derive(*algorithm, *rounds, &self.salt, password, &mut out);
+                true
+            }
+            Function::Weak { format, salt_first } => {
+                let parts = if *salt_first {
+                    [self.salt.as_slice(), password]
+                } else {
+                    [password, self.salt.as_slice()]
+                };
+                *out = compute_digest(*format, &Zeroizing::new(parts.concat()));
+                true
+            }
+        };
+        is_computed && bool::from(out.ct_eq(&self.expected))
+    }
+}
+
+/// Plain text is compared by its digest, which takes the same time for every length.
+fn compute_digest(format: HashFormat, data: &[u8]) -> Vec<u8> {
+    let algorithm = match format {
+        HashFormat::Md5 => return Md5::digest(data).to_vec(),
+        HashFormat::Sha1 => &digest::SHA1_FOR_LEGACY_USE_ONLY,
+        HashFormat::Sha512 => &digest::SHA512,
+        HashFormat::Sha256 | HashFormat::Plain | HashFormat::Pbkdf2 | HashFormat::Pbkdf2V58 => {
+            &digest::SHA256
+        }
+    };
+    digest::digest(algorithm, data).as_ref().to_vec()
+}
+
+/// `None` if the id is not a prefix: a salt of Spring Security also stands in braces.
+fn parse_prefixed(id: &str, text: &str) -> Option<Parsed> {
+    if let Some(format) = HashFormat::parse(id) {
+        return Some(parse_in_format(format, text, "", false));
+    }
+    Some(match id.split('@').next()? {
+        "bcrypt" | "argon2" | "scrypt" | "CRYPT" => {
+            parse_self_describing(text.trim_end()).unwrap_or(Err(UnusableHash::Malformed))
+        }
+        "ldap" => {
+            let inner = text.strip_prefix('{').and_then(|rest| rest.split_once('}'));
+            inner
+                .and_then(|(id, text)| parse_ldap(id, text))
+                .unwrap_or(Err(UnusableHash::Malformed))
+        }
+        // Under `noop`, such a hash must not become the password.
+        "MD4" | "sha256" => Err(UnusableHash::Unknown),
+        _ => return parse_ldap(id, text),
+    })
+}
+
+fn parse_ldap(id: &str, text: &str) -> Option<Parsed> {
+    const SHA1_BYTES: usize = 20;
+    matches!(id, "SHA" | "SSHA").then(|| {
+        let bytes = STANDARD.decode(text.trim_end()).unwrap_or_default();
+        let (expected, salt) = bytes
+            .split_at_checked(SHA1_BYTES)
+            .ok_or(UnusableHash::Malformed)?;
+        ForeignHash::new(
+            Function::Weak {
+                format: HashFormat::Sha1,
+                salt_first: false,
+            },
+            salt,
+            expected,
+        )
+    })
+}
+
+/// `None` if the text does not name its format.
+fn parse_self_describing(text: &str) -> Option<Parsed> {
+    let fields: Vec<&str> = text.split('$').collect();
+    Some(match *fields.as_slice() {
+        ["", "2a" | "2b" | "2y", ..] => match text.parse::<bcrypt::HashParts>() {
+            Ok(parts) if parts.get_cost() > BCRYPT_COST_MAX => Err(UnusableHash::Cost),
+            Ok(_) => Ok(ForeignHash::of_text(Function::Bcrypt(text.to_owned()))),
+            Err(_) => Err(UnusableHash::Malformed),
+        },
+        ["", "5" | "6", first, _, ..] => match first.strip_prefix("rounds=").map(str::parse::<u32>)
+        {
+            None | Some(Ok(..=SHA_CRYPT_ROUNDS_MAX)) => {
+                Ok(ForeignHash::of_text(Function::ShaCrypt(text.to_owned())))
+            }
+            Some(_) => Err(UnusableHash::Cost),
+        },
+        ["", "argon2id" | "argon2i", ..] => parse_argon2(text),
+        // As Django stores it.
+        ["pbkdf2_sha256", rounds, salt, hash] => {
+            let hash = STANDARD.decode(hash).unwrap_or_default();
+            make_pbkdf2(
+                pbkdf2::PBKDF2_HMAC_SHA256,
+                rounds.parse().unwrap_or(0),
+                salt.as_bytes(),
+                &hash,
+            )
+        }
+        // MD5-crypt, phpass, yescrypt and others. Under `noop`, such a hash must not become the password.
+        [
+            "",
+            "1" | "P" | "H" | "S" | "y" | "2x" | "apr1" | "argon2d",
+            _,
+            ..,
+        ] => Err(UnusableHash::Unknown),
+        ["", costs, salt, hash] => parse_scrypt(u32::from_str_radix(costs, 16).ok()?, salt, hash),
+        _ => return None,
+    })
+}
+
+fn parse_argon2(text: &str) -> Parsed {
+    let phc = PasswordHash::new(text).map_err(|_| UnusableHash::Malformed)?;
+    let params = Params::try_from(&phc).map_err(|_| UnusableHash::Malformed)?;
+    let cost = Cost {
+        memory_kib: params.m_cost(),
+        passes: params.t_cost(),
+        lanes: params.p_cost(),
+    };
+    if cost.is_too_high() {
+        return Err(UnusableHash::Cost);
+    }
+    let algorithm = argon2::Algorithm::new(phc.algorithm.as_str());
+    // Hashes of the first version do not name it.
+    let version = argon2::Version::try_from(phc.version.unwrap_or(16));
+    let (Ok(algorithm), Ok(version), Some(salt), Some(hash)) =
+        (algorithm, version, phc.salt, phc.hash)
+    else {
+        return Err(UnusableHash::Malformed);
+    };
+    ForeignHash::new(
+        Function::Argon2(algorithm, version, params),
+        salt.as_ref(),
+        hash.as_bytes(),
+    )
+}
+
+/// Spring Security packs the three costs into one number.
+fn parse_scrypt(costs: u32, salt: &str, hash: &str) -> Parsed {
+    let [high, log_n, block, lanes] = costs.to_be_bytes();
+    let (block, lanes) = (u32::from(block), u32::from(lanes));
+    let is_cheap =
+        high == 0 && log_n < 32 && (u64::from(block) << log_n) / 8 <= u64::from(MEMORY_KIB_MAX);
+    if !is_cheap || lanes > SCRYPT_LANES_MAX {
+        return Err(UnusableHash::Cost);
+    }
+    match (
+        scrypt::Params::new(log_n, block, lanes),
+        STANDARD.decode(salt),
+        STANDARD.decode(hash),
+    ) {
+        (Ok(params), Ok(salt), Ok(hash)) => {
+            ForeignHash::new(Function::Scrypt(params), &salt, &hash)
+        }
+        _ => Err(UnusableHash::Malformed),
+    }
+}
+
+fn make_pbkdf2(algorithm: pbkdf2::Algorithm, rounds: u32, salt: &[u8], hash: &[u8]) -> Parsed {
+    match NonZeroU32::new(rounds) {
+        None => Err(UnusableHash::Malformed),
+        Some(_) if rounds > PBKDF2_ROUNDS_MAX => Err(UnusableHash::Cost),
+        Some(rounds) => ForeignHash::new(Function::Pbkdf2(algorithm, rounds), salt, hash),
+    }
+}
+
+fn parse_in_format(format: HashFormat, text: &str, salt: &str, salt_first: bool) -> Parsed {
+    let decode = |text: &str| {
+        hex::decode(text.trim_end())
+            .or_else(|_| STANDARD.decode(text.trim_end()))
+            .unwrap_or_default()
+    };
+    let spring_pbkdf2 = |algorithm, rounds, salt_bytes| {
+        let bytes = decode(text);
+        let (salt, hash) = bytes
+            .split_at_checked(salt_bytes)
+            .ok_or(UnusableHash::Malformed)?;
+        make_pbkdf2(algorithm, rounds, salt, hash)
+    };
+    let function = Function::Weak { format, salt_first };
+    match format {
+        HashFormat::Pbkdf2 => spring_pbkdf2(pbkdf2::PBKDF2_HMAC_SHA1, 185_000, 8),
+        HashFormat::Pbkdf2V58 => spring_pbkdf2(pbkdf2::PBKDF2_HMAC_SHA256, 310_000, 16),
+        HashFormat::Plain => {
+            ForeignHash::new(function, &[], &compute_digest(format, text.as_bytes()))
+        }
+        HashFormat::Md5 | HashFormat::Sha1 | HashFormat::Sha256 | HashFormat::Sha512 => {
+            // Spring Security hashes its salt with the braces.
+            let end = text.find('}').filter(|_| text.starts_with('{'));
+            let (salt, text) = end.map_or((salt, text), |end| text.split_at(end + 1));
+            let expected = decode(text);
+            match expected.len() == compute_digest(format, &[]).len() {
+                true => ForeignHash::new(function, salt.as_bytes(), &expected),
+                false => Err(UnusableHash::Malformed),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const PASSWORD: &str = "pässword";
+    /// Made by Spring Security 6.5, PHP 8.2 and Django 5.2.
+    const STRONG: [&str; 11] = [
+        "{bcrypt}$2a$04$RU64Z5P89pzwT3Xoac.vouhsdbXQxr0loh4xPSlFYF2cTNmdceyoq",
+        "{argon2@SpringSecurity_v5_8}$argon2id$v=19$m=64,t=2,p=1$xgWkTIn04OpIrjr/KwHjVg$SjPhUEJ7vS9YhBd/aVNcw5wDQk7FnZnQT+YW0l38y6Q",
+        "{scrypt}$80801$ZQi0hnYSXiz+60iLL1czXw==$ysLYj7QniGcHkkJieoXHWq0F9faD+yH3RPTMKVP1qLc=",
+        "{pbkdf2}ea94339d83864e28c1c04f67471e2d87043d880ddc27cf4431dd19d043f1a260fbf6d1e4e19125b7",
+        "{pbkdf2@SpringSecurity_v5_8}04030411519559f5db98cdd1bb2455db36813695b6fc073ce841d1b0eee3e20a9a905eb7530506c8738a9bbb30d03f5f",
+        "$2y$04$XXTkHybUKEwPobCzFhI4neLEeuiPiUrAeOX5b/2jyRnZTSl.uAQ/O  ",
+        "$argon2i$v=19$m=64,t=2,p=1$dFFCRHBKY0EyZW9vR2Z6SA$rR6GIzUX5uAtwiOmqQv0uRDOZMtbCgSwuETbeFUFHTM",
+        "$argon2id$v=19$m=64,t=2,p=1$VjF5b0N4Z3RiYVhKREM3cw$FMSSj7hHv5IhQyYfKvdzqobzSYQeTBsvAl/q70MSHLs",
+        "$5$rounds=1000$saltsalt$k0ylRWLHVlBxnL.QHEV.f8gDch7ScqF5//h.mx1WAa9",
+        "$6$saltsalt$rVIyJtXnL0mXUCLepstXWqeOv9JVyd7nOH8wn0BvOU5lCiAviUJLxXZ5CkPgq6XNTHV22yG4mV0IO9gqPL5WQ.",
+        "pbkdf2_sha256$1000$saltsaltsalt$DKThDBrOuNjlvYAgzolIHQiv34tl7sCBRZwmD8ciwyo=",
+    ];
+
+    fn weak(format: Option<HashFormat>) -> HashRules {
+        HashRules {
+            format,
+            salt_first: true,
+            allow_weak: true,
+        }
+    }
+
+    fn accepts_only_the_password(hash: &ForeignHash, stored: &str) -> bool {
+        [PASSWORD, "password", stored]
+            .map(|typed| hash.verify_in(typed.as_bytes(), &mut Vec::new()))
+            == [true, false, stored == PASSWORD]
+    }
+
+    #[test]
+    fn hashes_of_other_programs_accept_their_password_and_no_other() {
+        for stored in STRONG {
+            // Even where other rows are plain text, a hash is never the password.
+            let hash = ForeignHash::parse(stored, "", weak(Some(HashFormat::Plain))).unwrap();
+            assert!(accepts_only_the_password(&hash, stored), "{stored}");
+            assert!(
+                ForeignHash::parse(stored, "", HashRules::default()).is_ok(),
+                "{stored}"
+            );
+        }
+    }
+
+    #[test]
+    fn weak_hashes_work_only_if_they_are_allowed() {
+        for (stored, format, salt) in [
+            (
+                "{SHA-256}{L6y1NK31/BtekCZ5/ZUv7MtlFkeZ1YWDROOzqRJh+Xg=}3a3cccd88e89617706ae804511791351519a64e0a998f38b41817f2aca95d34d",
+                None,
+                "",
+            ),
+            (
+                "{MD5}{rW3T7diy03l/E2LgUuUGzxsdIvGuqB/IBu1G1Ws8q+c=}8036fe159a4d825e68b1d0f909917aa6",
+                None,
+                "",
+            ),
+            (
+                "{ldap}{SSHA}CN7ALDG+njXiIxK0zVBKVcmIVHH0eYFMrSfIUA==",
+                None,
+                "",
+            ),
+            ("{noop}pässword", None, ""),
+            (PASSWORD, Some(HashFormat::Plain), ""),
+            (
+                "8E1843033A0F6EE52E2F618AA8EBBEF4",
+                Some(HashFormat::Md5),
+                "",
+            ),
+            (
+                "5cf247bfcf7036169a4faff38b0402ad3de9b6b2e75ec04e11c4044d250957db",
+                Some(HashFormat::Sha256),
+                "pepper",
+            ),
+        ] {
+            let hash = ForeignHash::parse(stored, salt, weak(format)).unwrap();
+            assert!(accepts_only_the_password(&hash, stored), "{stored}");
+            let strict = HashRules {
+                format,
+                ..HashRules::default()
+            };
+            assert_eq!(
+                ForeignHash::parse(stored, salt, strict).err(),
+                Some(UnusableHash::Weak)
+            );
+        }
+    }
+
+    #[test]
+    fn absurd_costs_and_truncated_hashes_are_refused() {
+        let refusal = |stored: &str| ForeignHash::parse(stored, "", HashRules::default()).err();
+        for (place, cheap, absurd) in [
+            (0, "$04$", "$31$"),
+            (1, "m=64", "m=4000000"),
+            (2, "$80801$", "$1e0801$"),
+            (2, "$80801$", "$808ff$"),
+            (8, "=1000", "=999999999"),
+            (10, "$1000$", "$2000000000$"),
+        ] {
+            assert_eq!(
+                refusal(&STRONG[place].replace(cheap, absurd)),
+                Some(UnusableHash::Cost),
+                "{absurd}"
+            );
+        }
+        for stored in [
+            "{bcrypt}$2a$04$RU64",
+            "{pbkdf2}ea94339d83864e28",
+            "pbkdf2_sha256$1000$salt$",
+            "{MD5}",
+            "{SSHA}",
+        ] {
+            assert_eq!(refusal(stored), Some(UnusableHash::Malformed), "{stored}");
+        }
+        assert_eq!(
+            refusal("8e1843033a0f6ee52e2f618aa8ebbef4"),
+            Some(UnusableHash::Unknown)
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn a_cut_or_altered_hash_is_read_without_a_panic(place in 0..STRONG.len(), end in 0..130_usize, more in "\\PC{0,9}") {
+            let cut: String = STRONG[place].chars().take(end).collect();
+            let _ = ForeignHash::parse(&(cut + &more), "", weak(Some(HashFormat::Md5)));
+        }
+    }
+}

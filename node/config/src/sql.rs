@@ -1,0 +1,220 @@
+//! `[[authn.sql]]`: databases with users and their password hashes, one table for each.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::attributes::{ANSWER_TIMES, DatabaseSettings, answer_time, connections, yes};
+use super::ldap::{Directories, name_is_good, within};
+use super::value::{Mismatch, Value};
+
+const DATABASES_MAX: usize = 8;
+const ABSENT_TIMES: (Duration, Duration) =
+    (Duration::from_secs(1), Duration::from_secs(24 * 60 * 60));
+
+/// The databases, in the order in which they are asked.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct UserDatabases(pub Vec<UserDatabase>);
+
+/// A PostgreSQL, MariaDB or MySQL database with users.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UserDatabase {
+    /// Its name as an authentication handler.
+    #[serde(default = "name")]
+    pub name: String,
+    url: String,
+    /// The file with the password of the database user.
+    pub password_file: Option<PathBuf>,
+    #[serde(default = "yes")]
+    tls: bool,
+    /// PEM file of CAs to trust in addition to the system's.
+    pub ca_file: Option<PathBuf>,
+    #[serde(default = "connections")]
+    connections: u32,
+    #[serde(default = "answer_time")]
+    answer_time: String,
+    /// Returns the row of `{user}`.
+    query: String,
+    /// The column with the user name that services receive.
+    #[serde(default = "user_column")]
+    pub user_column: String,
+    /// The column with the hash.
+    #[serde(default = "password_column")]
+    pub password_column: String,
+    /// The column with an id that a user keeps for life.
+    pub id_column: Option<String>,
+    /// The column that is true if the account is disabled.
+    pub disabled_column: Option<String>,
+    /// The column that is true if the password has expired.
+    pub expired_column: Option<String>,
+    /// The columns that become attributes; `email:mail` renames one.
+    #[serde(default)]
+    pub attributes: Vec<String>,
+    /// The format of hashes that do not name theirs.
+    pub hash_format: Option<HashFormat>,
+    /// The column with the salt of a digest.
+    pub salt_column: Option<String>,
+    /// Whether that salt comes before the password, and not after it.
+    #[serde(default)]
+    pub salt_first: bool,
+    /// Whether plain text and digests are accepted.
+    #[serde(default)]
+    pub allow_weak_hashes: bool,
+    /// Whether the next handler is asked while this database does not answer.
+    #[serde(default)]
+    pub optional: bool,
+    #[serde(default = "absent_after")]
+    absent_after: String,
+}
+
+/// Formats that a stored value does not show by itself. The names are the ids of Spring Security.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub enum HashFormat {
+    /// Plain text.
+    #[serde(rename = "noop")]
+    Plain,
+    /// A digest in hexadecimal or base64.
+    #[serde(rename = "MD5")]
+    Md5,
+    /// The same.
+    #[serde(rename = "SHA-1")]
+    Sha1,
+    /// The same.
+    #[serde(rename = "SHA-256")]
+    Sha256,
+    /// The same.
+    #[serde(rename = "SHA-512")]
+    Sha512,
+    /// Spring's PBKDF2 before version 5.8.
+    #[serde(rename = "pbkdf2")]
+    Pbkdf2,
+    /// Spring's PBKDF2 since version 5.8.
+    #[serde(rename = "pbkdf2@SpringSecurity_v5_8")]
+    Pbkdf2V58,
+}
+
+impl HashFormat {
+    /// The format with this id.
+    pub fn parse(id: &str) -> Option<Self> {
+        Self::deserialize(toml::Value::from(id)).ok()
+    }
+
+    /// Whether a stolen table gives away most passwords.
+    pub fn is_weak(self) -> bool {
+        !matches!(self, Self::Pbkdf2 | Self::Pbkdf2V58)
+    }
+}
+
+fn name() -> String {
+    "sql".to_owned()
+}
+
+fn user_column() -> String {
+    "username".to_owned()
+}
+
+fn password_column() -> String {
+    "password".to_owned()
+}
+
+fn absent_after() -> String {
+    "5m".to_owned()
+}
+
+impl UserDatabase {
+    /// How to connect, and what to ask.
+    ///
+    /// # Errors
+    /// `answer_time` is not a time.
+    pub fn database(&self) -> Result<DatabaseSettings<'_>, String> {
+        Ok(DatabaseSettings {
+            url: &self.url,
+            password_file: self.password_file.as_deref(),
+            tls: self.tls,
+            ca_file: self.ca_file.as_deref(),
+            query: &self.query,
+            connections: self.connections,
+            answer_time: within(&self.answer_time, ANSWER_TIMES)?,
+        })
+    }
+
+    /// Time within which a user who is disabled or deleted loses their sessions.
+    ///
+    /// # Errors
+    /// The text is not such a time.
+    pub fn absent_after(&self) -> Result<Duration, String> {
+        within(&self.absent_after, ABSENT_TIMES)
+    }
+
+    fn check(&self) -> Result<(), (&'static str, String)> {
+        let wrong = |key, says: &str| Err((key, says.to_owned()));
+        name_is_good(&self.name).map_err(|says| ("name", says))?;
+        self.database().map_err(|says| ("answer_time", says))?;
+        self.absent_after().map_err(|says| ("absent_after", says))?;
+        let is_hash = |attribute: &String| {
+            attribute
+                .split(':')
+                .next()
+                .is_some_and(|column| column.trim().eq_ignore_ascii_case(&self.password_column))
+        };
+        let is_weak = self.hash_format.is_some_and(HashFormat::is_weak);
+        match () {
+            () if !(1..=200).contains(&self.connections) => {
+                wrong("connections", "must be 1 to 200")
+            }
+            () if self.attributes.iter().any(is_hash) => wrong(
+                "attributes",
+                "would give the password hash to services; remove that column",
+            ),
+            () if is_weak && !self.allow_weak_hashes => wrong(
+                "hash_format",
+                "is a format that a thief of the table can crack; set allow_weak_hashes = true to accept it",
+            ),
+            () if self.salt_column.is_some()
+                && (!is_weak || self.hash_format == Some(HashFormat::Plain)) =>
+            {
+                wrong(
+                    "salt_column",
+                    "needs a digest in hash_format, such as \"SHA-256\"",
+                )
+            }
+            () => Ok(()),
+        }
+    }
+}
+
+impl Value for UserDatabases {
+    const EXPECTED: &'static str = "one table [[authn.sql]] for each database";
+    const EMPTY_IS_A_VALUE: bool = true;
+
+    fn from_toml(value: &toml::Value, base: &Path) -> Result<Self, Mismatch> {
+        let tables = value.as_array().ok_or_else(Mismatch::default)?;
+        if tables.len() > DATABASES_MAX {
+            return Err(Mismatch::because(format!(
+                "there are more than {DATABASES_MAX} databases"
+            )));
+        }
+        let read = (1..).zip(tables).map(|(number, table): (u32, _)| {
+            let wrong = |says: String| Mismatch::because(format!("database {number}: {says}"));
+            let read = UserDatabase::deserialize(table.clone());
+            let mut database = read.map_err(|error| wrong(error.message().replace('\n', ", ")))?;
+            database
+                .check()
+                .map_err(|(key, says)| wrong(format!("{key}: {says}")))?;
+            for path in [&mut database.password_file, &mut database.ca_file]
+                .into_iter()
+                .flatten()
+            {
+                *path = base.join(&*path);
+            }
+            Ok(database)
+        });
+        read.collect::<Result<_, _>>().map(Self)
+    }
+
+    fn text_to_toml(text: &str) -> toml::Value {
+        Directories::text_to_toml(text)
+    }
+}

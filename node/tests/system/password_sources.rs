@@ -1,0 +1,217 @@
+//! Passwords in a real PostgreSQL and a real MariaDB, hashed by PHP and Spring Security, and at a REST service in PHP.
+
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::support::database::{Database, USER};
+use crate::support::demo::{Demo, castor};
+use crate::support::person::{Person, login_url, validate_url};
+use crate::support::program::{Program, free_ports};
+use crate::support::wait;
+
+const APP: &str = "http://127.0.0.1:8001/attributes";
+const DEFINITION: &str = r#"{
+  "@class": "org.apereo.cas.services.CasRegisteredService",
+  "serviceId": "http://127.0.0.1:8001/attributes",
+  "name": "Attributes",
+  "id": 7001,
+  "attributeReleasePolicy": { "@class": "org.apereo.cas.services.ReturnAllAttributeReleasePolicy" }
+}"#;
+const PASSWORD: &str = "pässword";
+const BY_SPRING: &str =
+    "{scrypt}$80801$ZQi0hnYSXiz+60iLL1czXw==$ysLYj7QniGcHkkJieoXHWq0F9faD+yH3RPTMKVP1qLc=";
+const REST_SERVICE: &str = r#"<?php
+$name = $_SERVER["PHP_AUTH_USER"];
+$status = ["grace" => 200, "locked" => 423, "broken" => 500, "large" => 200][$name] ?? 404;
+if ($_SERVER["REQUEST_METHOD"] != "POST" || $status == 200 && $_SERVER["PHP_AUTH_PW"] != "pässword") $status = 401;
+http_response_code($status);
+$unit = $name == "large" ? str_repeat("x", 10 << 20) : "Navy";
+echo json_encode(["id" => $name, "attributes" => ["unit" => ["java.util.List", [$unit]]]]);
+"#;
+
+fn hash_by_php(algorithm: &str) -> String {
+    let code = format!("echo password_hash('{PASSWORD}', {algorithm});");
+    let output = Command::new("php")
+        .args(["-r", &code])
+        .output()
+        .expect("PHP is there");
+    String::from_utf8(output.stdout).expect("a hash")
+}
+
+fn table(database: &Database, name: &str, url: &str, more: &str) -> String {
+    let (ca, password) = (database.ca_file(), database.password_file());
+    format!(
+        "{{ name = '{name}', url = '{url}', ca_file = '{}', password_file = '{}', id_column = 'id', disabled_column = 'disabled', \
+         absent_after = '2s', answer_time = '5s', {more} }}",
+        ca.display(),
+        password.display()
+    )
+}
+
+fn start(settings: &str) -> (Demo, tempfile::TempDir) {
+    let services = tempfile::tempdir().expect("a folder");
+    std::fs::write(services.path().join("Attributes-7001.json"), DEFINITION).expect("written");
+    let folder = services.path().display().to_string();
+    let demo = Demo::start_with(&[
+        "--services",
+        &folder,
+        "--set",
+        settings,
+        "--set",
+        "authn.throttle.enabled=false",
+    ]);
+    (demo, services)
+}
+
+/// The browser, and what the service receives from another node.
+fn log_in(demo: &Demo, name: &str) -> (Person, Value) {
+    let mut browser = demo.person();
+    let ticket = browser
+        .sign_in_as(&demo.cluster.front, APP, name, PASSWORD)
+        .ticket();
+    let answer = demo
+        .person()
+        .get(&validate_url(&demo.cluster.nodes[1].url, APP, &ticket));
+    let mut answer: Value = serde_json::from_str(&answer.body).expect("JSON");
+    (
+        browser,
+        answer["serviceResponse"]["authenticationSuccess"].take(),
+    )
+}
+
+fn status(demo: &Demo, name: &str, password: &str) -> u16 {
+    demo.person()
+        .sign_in_as(&demo.cluster.nodes[0].url, APP, name, password)
+        .status
+        .as_u16()
+}
+
+#[test]
+fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_are_disabled() {
+    let (bcrypt, argon2) = (
+        hash_by_php("PASSWORD_BCRYPT, ['cost' => 4]"),
+        hash_by_php("PASSWORD_ARGON2ID, ['memory_cost' => 64]"),
+    );
+    let staff = Database::postgres(&format!(
+        "CREATE TABLE account (id int, username text, email text, password text, disabled bool, expired bool);\n\
+         INSERT INTO account VALUES (1, 'ada', 'ada@example.edu', '{bcrypt}', false, false), (2, 'off', NULL, '{bcrypt}', true, false), \
+         (3, 'old', NULL, '{bcrypt}', false, true), (4, 'plain', NULL, '{{noop}}{PASSWORD}', false, false), (5, 'unset', NULL, NULL, false, false), \
+         (6, 'twin', NULL, '{bcrypt}', false, false), (7, 'twin', NULL, '{bcrypt}', false, false), (8, 'leaver', NULL, '{bcrypt}', false, false);\n\
+         GRANT UPDATE ON account TO {USER};\n"
+    ));
+    let students = Database::mariadb(&format!(
+        "CREATE TABLE account (id INT, username VARCHAR(40), password VARCHAR(200), disabled BOOLEAN, course VARCHAR(9));\n\
+         INSERT INTO account VALUES (1, 'bob', '{argon2}', 0, 'law'), (1, 'bob', '{argon2}', 0, 'art'), (2, 'eve', '{BY_SPRING}', 0, NULL);\n"
+    ));
+    let url = format!("postgresql://{USER}@localhost:{}/postgres", staff.port);
+    let first = "query = 'SELECT * FROM account WHERE {user} IN (username, email)', expired_column = 'expired', attributes = ['email:mail']";
+    let second = "query = 'SELECT * FROM account WHERE username = {user}', attributes = ['course']";
+    let second = table(
+        &students,
+        "students",
+        &format!("mysql://{USER}@localhost:{}/hr", students.port),
+        second,
+    );
+    let (demo, _services) = start(&format!(
+        "authn.sql=[{}, {second}]",
+        table(&staff, "staff", &url, first)
+    ));
+
+    let (mut ada, received) = log_in(&demo, "ada@example.edu");
+    assert_eq!(
+        (&received["user"], &received["attributes"]["mail"]),
+        (&json!("ada"), &json!(["ada@example.edu"]))
+    );
+    assert!(!received.to_string().contains("$2y$"), "{received}");
+    let (mut bob, received) = log_in(&demo, "bob");
+    assert_eq!(received["attributes"]["course"], json!(["law", "art"]));
+    assert_eq!(log_in(&demo, "eve").1["user"], "eve");
+    for name in [
+        "off",
+        "old",
+        "plain",
+        "unset",
+        "twin",
+        "nobody",
+        "BOB",
+        "' OR ''='",
+    ] {
+        assert!(matches!(status(&demo, name, PASSWORD), 401 | 403), "{name}");
+    }
+    assert_eq!(status(&demo, "ada", "wrong"), 401);
+    let config = demo.folder().join("node1/castor.toml");
+    let tested = castor()
+        .args(["accounts", "test", "bob", "--config"])
+        .arg(config)
+        .output()
+        .expect("it runs");
+    assert!(
+        String::from_utf8_lossy(&tested.stdout).contains("staff: no such user\nstudents: found"),
+        "{tested:?}"
+    );
+
+    let (mut leaver, _) = log_in(&demo, "leaver");
+    let changed = Command::new("psql")
+        .args([
+            &url,
+            "-c",
+            "UPDATE account SET disabled = true WHERE username = 'leaver'",
+        ])
+        .env("PGPASSWORD", crate::support::database::PASSWORD)
+        .output();
+    assert!(
+        changed.as_ref().expect("psql is there").status.success(),
+        "{changed:?}"
+    );
+    wait::until("the end of the session", Duration::from_secs(60), || {
+        leaver
+            .get(&login_url(&demo.cluster.front, APP))
+            .asks_for_password()
+            .then_some(())
+    });
+
+    drop(students);
+    assert_eq!(status(&demo, "bob", PASSWORD), 503);
+    wait::until("a failed check", Duration::from_secs(60), || {
+        demo.log()
+            .contains("a session was not checked")
+            .then_some(())
+    });
+    bob.next_ticket(&demo.cluster.front, APP);
+    ada.next_ticket(&demo.cluster.front, APP);
+}
+
+#[test]
+fn a_rest_service_checks_passwords_and_its_failures_refuse_nobody() {
+    let (folder, [port]) = (tempfile::tempdir().expect("a folder"), free_ports());
+    std::fs::write(folder.path().join("index.php"), REST_SERVICE).expect("written");
+    let mut php = Command::new("php");
+    php.args(["-S", &format!("127.0.0.1:{port}"), "-t"])
+        .arg(folder.path());
+    let service = Program::start(&php, folder.path(), port);
+    let (demo, _services) = start(&format!("authn.rest.url=http://127.0.0.1:{port}/"));
+
+    let (mut grace, received) = log_in(&demo, "grace");
+    assert_eq!(
+        (&received["user"], &received["attributes"]["unit"]),
+        (&json!("grace"), &json!(["Navy"]))
+    );
+    for (name, password, expected) in [
+        ("grace", "wrong", 401),
+        ("grace:päss", "word", 401),
+        ("nobody", PASSWORD, 401),
+        ("locked", PASSWORD, 401),
+        ("broken", PASSWORD, 503),
+        ("large", PASSWORD, 503),
+    ] {
+        assert_eq!(status(&demo, name, password), expected, "{name}");
+    }
+
+    drop(service);
+    assert_eq!(status(&demo, "grace", PASSWORD), 503);
+    grace.next_ticket(&demo.cluster.front, APP);
+    demo.person()
+        .sign_in(&demo.cluster, &demo.cluster.front, APP);
+}
