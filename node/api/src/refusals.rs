@@ -49,6 +49,9 @@ pub struct Refusal {
     pub reason: String,
     /// What happened and what to do, in plain English.
     pub says: String,
+    /// The access rule that has refused the user, in English. A node of an earlier release does not record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<String>,
     /// The reference on the error page.
     pub reference: Option<String>,
     /// Id of the HTTP request, as in the log.
@@ -76,4 +79,7 @@ pub struct Refusals {
     pub more: bool,
     /// The nodes that did not answer; their refusals are missing.
     pub silent_nodes: Vec<String>,
+    /// Whether refusals are withheld from the help desk because the role of their user is unknown.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub withheld: bool,
 }

@@ -24,6 +24,8 @@ use castor_api::saml::{NameId, SamlTrial};
 use castor_config as config;
 use castor_oidc::claims::Names;
 
+const ONLY_IDPS: &str = "it allows only external IdPs, not passwords (`exclusive` in its delegatedAuthenticationPolicy)";
+
 /// The URL of an application; see `ServiceUrl` for its two spellings.
 #[derive(Clone, Copy, Debug)]
 pub struct TrialAddress<'a> {
@@ -88,7 +90,7 @@ pub enum TrialRefusal {
     /// No handler knows the person.
     Unknown,
     /// People of this handler are not admitted.
-    Handler(&'static str),
+    Handler(String),
     /// Only people who sign in at another provider are admitted.
     Password,
     /// People who sign in at this provider are not admitted.
@@ -114,10 +116,9 @@ impl fmt::Display for TrialRefusal {
             Self::Handler(handler) => {
                 write!(f, "it does not allow users of the handler {handler}")
             }
-            Self::Password => f.write_str(
-                "it allows only external IdPs, not passwords (`exclusive` in its \
-                 delegatedAuthenticationPolicy); try `castor accounts test --upstream NAME \
-                 --service URL`",
+            Self::Password => write!(
+                f,
+                "{ONLY_IDPS}; try `castor accounts test --upstream NAME --service URL`"
             ),
             Self::Provider(name) => {
                 write!(
@@ -321,18 +322,30 @@ fn refused(
     handler: &'static str,
     asking: &Asking<'_>,
 ) -> Option<TrialRefusal> {
-    let provider = Authentication::of(principal).provider();
     match service.access(principal, handler, asking) {
         Access::Granted => None,
         Access::Closed => Some(closed(service).unwrap_or(TrialRefusal::Closed)),
-        Access::Refused if !service.handlers.admit(handler) => Some(TrialRefusal::Handler(handler)),
-        Access::Refused if !service.takes_way(provider) => Some(match provider {
-            None => TrialRefusal::Password,
-            Some(name) => TrialRefusal::Provider(name.to_owned()),
-        }),
-        Access::Refused | Access::Unknown => {
-            Some(TrialRefusal::Rules(service.access.objections(principal)))
-        }
+        Access::Refused => Some(objection(service, principal, handler)),
+        Access::Unknown => Some(TrialRefusal::Rules(service.access.objections(principal))),
+    }
+}
+
+/// The rule by which a service has refused a user, in the words of a trial. It has none of the user's values.
+pub fn describe_rule(service: &RegisteredService, principal: &Principal, handler: &str) -> String {
+    match objection(service, principal, handler) {
+        TrialRefusal::Password => ONLY_IDPS.to_owned(),
+        other => other.to_string(),
+    }
+}
+
+fn objection(service: &RegisteredService, principal: &Principal, handler: &str) -> TrialRefusal {
+    if !service.handlers.admit(handler) {
+        return TrialRefusal::Handler(handler.to_owned());
+    }
+    match Authentication::of(principal).provider() {
+        way if service.takes_way(way) => TrialRefusal::Rules(service.access.objections(principal)),
+        None => TrialRefusal::Password,
+        Some(name) => TrialRefusal::Provider(name.to_owned()),
     }
 }
 

@@ -63,6 +63,9 @@ pub(super) fn run(args: &WhyArgs) -> Done {
         let node = harmless(node);
         say(&format!("{node} did not answer: its refusals are missing"));
     }
+    if found.withheld {
+        say("some refusals are missing: their user may be an administrator");
+    }
     if found.more {
         say("there are more; narrow the search or raise --limit");
     }
@@ -90,6 +93,7 @@ fn shown(refusal: &Refusal) -> String {
         first.push_str(&format!(" at {url}"));
     }
     lines.push(refusal.says.clone());
+    lines.extend(refusal.rule.iter().map(|rule| format!("rule: {rule}")));
     lines.extend(refusal.decisions.iter().map(ToString::to_string));
     if let Some(url) = &refusal.issued_for {
         lines.push(format!("issued for: {url}"));

@@ -123,7 +123,7 @@ impl Admin {
         }
     }
 
-    pub(super) async fn doubt_without_record(&self, user: &str) -> Doubt {
+    pub(crate) async fn doubt_without_record(&self, user: &str) -> Doubt {
         let filter = Filter {
             user: Some(user.to_owned()),
             limit: Some(1),

@@ -37,6 +37,8 @@ const LIMIT_MAX: usize = 4_000;
 const ABOUT: &str = "refusals";
 /// Most bytes in the answer of one node.
 const BYTES_MAX: usize = 512 << 10;
+/// The commands in advice that the socket of the help desk serves.
+const OWN_COMMANDS: [&str; 4] = ["factors show", "factors reset", "factors pass", "throttle"];
 
 fn limit_of(query: &RefusalQuery) -> usize {
     query.limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX)
@@ -121,7 +123,7 @@ impl Admin {
         Ok(Refusals {
             more: refusals.len() < found,
             refusals,
-            silent_nodes: Vec::new(),
+            ..Refusals::default()
         })
     }
 
@@ -148,18 +150,19 @@ impl Admin {
                 None => self.is_for_help_desk(&person).await,
             };
             judged.insert(person, may_see);
-            if may_see {
+            found.withheld |= may_see.is_none();
+            if may_see == Some(true) {
                 found.refusals.push(for_help_desk(refusal));
             }
         }
         Ok(Some(found))
     }
 
-    /// Whether the help desk may see refusals of somebody, by the name that they have typed.
-    async fn is_for_help_desk(&self, typed: &str) -> bool {
+    /// Whether the help desk may see refusals of somebody, by the name that they have typed; `None` if Castor cannot tell.
+    async fn is_for_help_desk(&self, typed: &str) -> Option<bool> {
         // Such refusals concern nobody who is known.
         if typed.is_empty() || is_mask(typed) {
-            return true;
+            return Some(true);
         }
         let config = self.config.load_full();
         let typed = config.authn.user_name(typed);
@@ -173,9 +176,22 @@ impl Admin {
                 break;
             }
         }
-        match self.is_operator(&person).await {
-            Some(is_operator) => !is_operator,
-            None => self.doubt_without_record(&person).await == Doubt::Nobody,
+        self.is_unprivileged(&person).await
+    }
+
+    /// Whether the help desk may see the sessions that have this user name, and the refusals; `None` if Castor cannot tell.
+    pub(crate) async fn help_desk_may_see(&self, user: &str) -> Option<bool> {
+        // *Security*: at the login, the name in a session may stand for another account. Neither may be an operator's.
+        match self.is_unprivileged(user).await? {
+            true => self.is_for_help_desk(user).await,
+            false => Some(false),
+        }
+    }
+
+    async fn is_unprivileged(&self, person: &str) -> Option<bool> {
+        match self.is_operator(person).await {
+            Some(is_operator) => Some(!is_operator),
+            None => (self.doubt_without_record(person).await == Doubt::Nobody).then_some(true),
         }
     }
 
@@ -319,6 +335,7 @@ impl Admin {
             action: event.action.name().to_owned(),
             reason: why.reason.name().to_owned(),
             says: why.says(),
+            rule: why.rule.clone(),
             reference: refused.reference.clone(),
             request_id: event.request.clone(),
             ticket: why.ticket.clone(),
@@ -339,7 +356,7 @@ fn for_help_desk(refusal: Refusal) -> Refusal {
         false => &refusal.says,
     };
     let plain = Refusal {
-        says: says.to_owned(),
+        says: without_foreign_commands(says),
         address: None,
         ..refusal
     };
@@ -347,6 +364,21 @@ fn for_help_desk(refusal: Refusal) -> Refusal {
         says: advice(&plain),
         ..plain
     }
+}
+
+/// The same advice without the sentences that name a command which the help desk may not run.
+fn without_foreign_commands(says: &str) -> String {
+    let sentences = says.split_inclusive(". ");
+    let kept: String = sentences.filter(|one| !has_foreign_command(one)).collect();
+    match kept.len() == says.len() {
+        true => kept,
+        false => format!("{} An administrator can find out more.", kept.trim_end()),
+    }
+}
+
+fn has_foreign_command(text: &str) -> bool {
+    let mut commands = text.split("castor ").skip(1);
+    commands.any(|command| !OWN_COMMANDS.iter().any(|own| command.starts_with(own)))
 }
 
 /// What happened and what to do, with the name and the address in the commands.
@@ -420,6 +452,7 @@ mod tests {
             action: String::new(),
             reason: reason.name().to_owned(),
             says: reason.says().to_owned(),
+            rule: None,
             reference: None,
             request_id: None,
             ticket: None,
@@ -440,6 +473,26 @@ mod tests {
         assert!(text.contains(&format!("--user {mask}`")), "{text}");
         let text = says(Reason::UnknownUser, mask, url);
         assert!(text.contains("`castor accounts test NAME`"), "{text}");
+    }
+
+    #[test]
+    fn the_help_desk_is_told_only_commands_that_it_may_run() {
+        let german = include_str!("../../templates/console/refusals.de.toml");
+        let german: toml::Table = german.parse().unwrap();
+        for reason in Reason::ALL {
+            let english = without_foreign_commands(reason.says());
+            let cause = reason.says().split(". ").next().unwrap();
+            assert!(english.starts_with(cause), "{english}");
+            let key = format!("reason_{}", reason.name());
+            let own = german.get(&format!("help_desk_{key}"));
+            let german = own.unwrap_or_else(|| &german[&key]).as_str().unwrap();
+            for text in [english.as_str(), german] {
+                assert!(!has_foreign_command(text), "{text}");
+            }
+        }
+        assert!(has_foreign_command(Reason::AccessRefused.says()));
+        let throttled = Reason::Throttled.says();
+        assert_eq!(without_foreign_commands(throttled), throttled);
     }
 
     #[test]

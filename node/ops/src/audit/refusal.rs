@@ -189,8 +189,9 @@ reasons! {
          administrator should check its accessStrategy. If the definition is missing, `castor \
          services list` shows whether its file was rejected.",
     AccessRefused = "access_refused":
-        "The service's access rules do not allow this user. An administrator can see which rule \
-         applies with `castor accounts test NAME --service URL`.",
+        "The service's access rules do not allow this user. If the user should have access, correct \
+         the account and have the user log in again. An administrator can test the rules with \
+         `castor accounts test NAME --service URL`.",
     UnknownAttribute = "unknown_attribute":
         "An access rule needs an attribute whose values were not all available at login. Ask the \
          user to log in again. If that does not help, see the cause in the details.",
@@ -309,6 +310,8 @@ pub struct Why {
     pub reason: Reason,
     /// What exactly was wrong, for people who know the application.
     pub detail: Option<String>,
+    /// The access rule that has refused the user. Unlike the detail, the help desk sees it.
+    pub rule: Option<String>,
     /// URL of the application, as asked.
     pub application: Option<String>,
     /// The URL for which the ticket was issued, if it is another one.
@@ -327,6 +330,7 @@ impl Why {
         Self {
             reason,
             detail: None,
+            rule: None,
             application: application.map(str::to_owned),
             issued_for: None,
             ticket: None,
@@ -371,6 +375,7 @@ impl Why {
             &mut self.application,
             &mut self.issued_for,
             &mut self.detail,
+            &mut self.rule,
         ];
         for url in urls.into_iter().flatten() {
             *url = line::masked(&line::cut(url, URL_CHARS_MAX));

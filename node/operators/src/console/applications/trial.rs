@@ -260,7 +260,7 @@ fn refused(why: &TrialRefusal) -> (&'static str, String) {
         TrialRefusal::Disabled => ("disabled", String::new()),
         TrialRefusal::Closed => ("closed", String::new()),
         TrialRefusal::Unknown => ("unknown", String::new()),
-        TrialRefusal::Handler(handler) => ("handler", (*handler).to_owned()),
+        TrialRefusal::Handler(handler) => ("handler", handler.clone()),
         TrialRefusal::Password => ("password", String::new()),
         TrialRefusal::Provider(name) => ("handler", name.clone()),
         TrialRefusal::Rules(rules) => ("rules", rules.join("; ")),

@@ -14,6 +14,7 @@ use castor_services::RegisteredService;
 use castor_services::access::Access;
 use castor_services::authentication::authenticated_at;
 use castor_services::participation::{Participation, SessionFacts};
+use castor_services::trial::describe_rule;
 use castor_services::user_view::UserView;
 
 /// What a session is used for.
@@ -109,15 +110,13 @@ pub(super) fn check_access(
     user: &Principal,
     handler: &str,
 ) -> Result<(), Denial> {
+    let refused = || Denial::AccessRefused(describe_rule(service, user, handler));
     match service.access(user, handler, &context.access_request()) {
         Access::Granted => {}
         Access::Closed => return Err(Denial::ServiceClosed),
-        Access::Refused => return Err(Denial::AccessRefused),
+        Access::Refused => return Err(refused()),
         Access::Unknown => {
-            let (attribute, cause) = service
-                .access
-                .find_unknown(user)
-                .ok_or(Denial::AccessRefused)?;
+            let (attribute, cause) = service.access.find_unknown(user).ok_or_else(refused)?;
             return Err(Denial::UnknownAttribute {
                 attribute: attribute.to_owned(),
                 cause,

@@ -19,9 +19,9 @@ pub enum Denial {
     /// The definition of the service does not allow this kind of credential.
     #[error("{0}")]
     NotPermitted(&'static str),
-    /// The access rules refuse the user.
+    /// The access rules refuse the user, by this rule. Only operators may read it.
     #[error("access refused")]
-    AccessRefused,
+    AccessRefused(String),
     /// An access rule needs values that the session lacks.
     #[error("the attribute {attribute} is unknown: {cause}")]
     UnknownAttribute {
@@ -85,7 +85,7 @@ impl Denial {
             Self::ServiceClosed => Reason::Closed,
             Self::OtherOwner => Reason::OtherOwner,
             Self::NotPermitted(_) => Reason::GrantNotAllowed,
-            Self::AccessRefused | Self::OtherUser => Reason::AccessRefused,
+            Self::AccessRefused(_) | Self::OtherUser => Reason::AccessRefused,
             Self::UnknownAttribute { .. } => Reason::UnknownAttribute,
             Self::FactorMissing(_) => Reason::FactorWanted,
             Self::LoginRequired => Reason::NotFresh,
@@ -103,9 +103,20 @@ impl Denial {
         }
     }
 
-    /// The same with the details that the reason does not give.
+    /// The access rule that has refused the user.
+    pub(super) fn rule(&self) -> Option<String> {
+        match self {
+            Self::AccessRefused(rule) if !rule.is_empty() => Some(rule.clone()),
+            _ => None,
+        }
+    }
+
+    /// The reason, and the details that it does not give.
     pub(super) fn why(&self, service: Option<&str>) -> Why {
-        let why = Why::new(self.reason(), service);
+        let why = Why {
+            rule: self.rule(),
+            ..Why::new(self.reason(), service)
+        };
         match self {
             Self::UnknownAttribute { .. } | Self::SourceDown => why.saying(&self.to_string()),
             _ => why,

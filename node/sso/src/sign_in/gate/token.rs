@@ -200,7 +200,10 @@ impl<'a> TokenUse<'a> {
             } else {
                 denial.reason()
             };
-            let why = Why::new(reason, Some(id)).saying(&denial.to_string());
+            let why = Why {
+                rule: denial.rule(),
+                ..Why::new(reason, Some(id)).saying(&denial.to_string())
+            };
             self.context.audit_refusal(
                 action,
                 self.user.as_deref(),
