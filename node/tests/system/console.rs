@@ -53,6 +53,7 @@ fn an_operator_finds_somebody_and_signs_them_out() {
             "",
             "/applications/new",
             "/applications/new?kind=saml",
+            &format!("/user?user={}", cluster.username),
             "/sessions",
             "/throttled?all=true",
             &refusals,

@@ -22,6 +22,10 @@ pub(super) const PAGE: Page = Page {
     path: PATH,
     templates: &[
         (
+            "factors_rows.html",
+            include_str!("../../templates/console/factors_rows.html"),
+        ),
+        (
             "factors.html",
             include_str!("../../templates/console/factors.html"),
         ),
@@ -111,7 +115,7 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-fn row(request: &SignedInRequest, record: &Record) -> Value {
+pub(super) fn row(request: &SignedInRequest, record: &Record) -> Value {
     let now = request.site.sso.replica.date_now();
     // What most people have comes first.
     let factors = Factor::OWN.into_iter().rev().flat_map(|factor| {

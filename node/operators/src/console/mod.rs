@@ -19,6 +19,7 @@ mod refusals;
 mod sessions;
 mod settings;
 mod throttled;
+mod user;
 
 use std::sync::Arc;
 
@@ -54,10 +55,14 @@ const TEXTS: Texts = [
     include_str!("../../templates/console/frame.de.toml"),
 ];
 
+/// The path of the page about one user, to which other pages lead back.
+const USER: &str = "/user";
+
 /// The pages in the order of the navigation.
-const PAGES: [&Page; 9] = [
+const PAGES: [&Page; 10] = [
     &overview::PAGE,
     &applications::PAGE,
+    &user::PAGE,
     &sessions::PAGE,
     &throttled::PAGE,
     &factors::PAGE,

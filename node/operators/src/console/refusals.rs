@@ -12,10 +12,16 @@ use castor_api::refusals::{Refusal, RefusalQuery};
 pub(super) const PAGE: Page = Page {
     name: "refusals",
     path: PATH,
-    templates: &[(
-        "refusals.html",
-        include_str!("../../templates/console/refusals.html"),
-    )],
+    templates: &[
+        (
+            "refusals_rows.html",
+            include_str!("../../templates/console/refusals_rows.html"),
+        ),
+        (
+            "refusals.html",
+            include_str!("../../templates/console/refusals.html"),
+        ),
+    ],
     texts: [
         include_str!("../../templates/console/refusals.en.toml"),
         include_str!("../../templates/console/refusals.de.toml"),
@@ -64,6 +70,7 @@ async fn list(request: SignedInRequest) -> Response {
             rows => found.refusals.iter().map(row).collect::<Vec<_>>(),
             more => found.more,
             silent => found.silent_nodes.join(", "),
+            withheld => found.withheld,
             times => TIMES,
             user,
             application,
@@ -87,7 +94,7 @@ fn text_of(refusal: &Refusal) -> String {
     format!("reason_{reason}")
 }
 
-fn row(refusal: &Refusal) -> Value {
+pub(super) fn row(refusal: &Refusal) -> Value {
     let when: Option<jiff::Timestamp> = refusal.when.parse().ok();
     let when = when.and_then(|when| u64::try_from(when.as_millisecond()).ok());
     context! {
@@ -101,6 +108,7 @@ fn row(refusal: &Refusal) -> Value {
         reason => refusal.reason.as_str(),
         text => text_of(refusal),
         says => refusal.says.as_str(),
+        rule => refusal.rule.as_deref(),
         reference => refusal.reference.as_deref(),
         request => refusal.request_id.as_deref(),
         ticket => refusal.ticket.as_deref(),

@@ -7,7 +7,7 @@ use axum::response::Response;
 use castor_proto::ticket::Principal;
 use minijinja::{Value, context};
 
-use super::{Console, PAGES, SignedInRequest, factors, refusals, throttled};
+use super::{Console, PAGES, SignedInRequest, USER, factors, refusals, throttled};
 use crate::site::look::Look;
 use crate::site::signed_in_request::UncheckedRequest;
 use crate::site::{Again, ProvenChange, Site, pending_form};
@@ -69,7 +69,7 @@ impl Role {
 
     /// Whether a page is for this role.
     fn sees(self, page: &str) -> bool {
-        self.sees_all || [factors::PATH, throttled::PATH, refusals::PATH].contains(&page)
+        self.sees_all || [USER, factors::PATH, throttled::PATH, refusals::PATH].contains(&page)
     }
 
     /// Whether this role may send a form to this place.
@@ -142,7 +142,7 @@ impl Site for Console {
             // What waits there goes on to its own place.
             pending_form::PAGE => Ok(role),
             page if role.sees(page) => Ok(role),
-            "" | "/" => Err(Box::new(request.send_to(factors::PATH))),
+            "" | "/" => Err(Box::new(request.send_to(USER))),
             _ => Err(Box::new(request.refuse("help_desk", &person.id))),
         }
     }
@@ -216,14 +216,14 @@ mod tests {
     }
 
     #[test]
-    fn the_help_desk_sees_three_pages_and_changes_three_things() {
+    fn the_help_desk_sees_four_pages_and_changes_three_things() {
         let help_desk = Role {
             sees_all: false,
             changes: Changes::HelpDesk,
         };
         let seen = PAGES.iter().filter(|page| help_desk.sees(page.path));
         let seen: Vec<_> = seen.map(|page| page.path).collect();
-        assert_eq!(seen, ["/throttled", "/factors", "/refusals"]);
+        assert_eq!(seen, ["/user", "/throttled", "/factors", "/refusals"]);
         for (place, page) in [
             ("", ""),
             ("/", "/"),

@@ -17,10 +17,16 @@ use castor_web::form;
 pub(super) const PAGE: Page = Page {
     name: "sessions",
     path: PATH,
-    templates: &[(
-        "sessions.html",
-        include_str!("../../templates/console/sessions.html"),
-    )],
+    templates: &[
+        (
+            "sessions_rows.html",
+            include_str!("../../templates/console/sessions_rows.html"),
+        ),
+        (
+            "sessions.html",
+            include_str!("../../templates/console/sessions.html"),
+        ),
+    ],
     texts: [
         include_str!("../../templates/console/sessions.en.toml"),
         include_str!("../../templates/console/sessions.de.toml"),
@@ -122,7 +128,7 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-fn row(request: &SignedInRequest, session: &Session) -> Value {
+pub(super) fn row(request: &SignedInRequest, session: &Session) -> Value {
     let tickets = &request.site.sso.replica;
     let Session { entry, body, tgt } = session;
     let visited = entry.services.iter().map(|(_, visited)| visited);

@@ -5,17 +5,24 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use minijinja::{Value, context};
 
-use super::{Console, Page, SignedInRequest};
+use super::{Console, Page, SignedInRequest, USER};
 use crate::admin::Throttled;
 use castor_authn::throttle::{By, Counted};
+use castor_web::form;
 
 pub(super) const PAGE: Page = Page {
     name: "throttled",
     path: PATH,
-    templates: &[(
-        "throttled.html",
-        include_str!("../../templates/console/throttled.html"),
-    )],
+    templates: &[
+        (
+            "throttled_rows.html",
+            include_str!("../../templates/console/throttled_rows.html"),
+        ),
+        (
+            "throttled.html",
+            include_str!("../../templates/console/throttled.html"),
+        ),
+    ],
     texts: [
         include_str!("../../templates/console/throttled.en.toml"),
         include_str!("../../templates/console/throttled.de.toml"),
@@ -63,7 +70,7 @@ async fn list(request: SignedInRequest) -> Response {
     )
 }
 
-fn row(counted: &Counted) -> Value {
+pub(super) fn row(counted: &Counted) -> Value {
     context! {
         handle => counted.handle.as_str(),
         by_address => counted.by == By::Address,
@@ -78,7 +85,7 @@ fn row(counted: &Counted) -> Value {
     }
 }
 
-/// `POST /console/throttled/free`: clears the counter `handle`.
+/// `POST /console/throttled/free`: clears the counter `handle`. Goes on to the page of the user `back`, if the form came from there.
 async fn free(request: SignedInRequest) -> Response {
     let Ok(Some(handle)) = request.form.one("handle") else {
         return request.done(PATH, "throttled_none", &[]);
@@ -87,10 +94,14 @@ async fn free(request: SignedInRequest) -> Response {
         handle: Some(handle.to_owned()),
         ..Throttled::default()
     };
+    let back = match request.form.one("back") {
+        Ok(Some(user)) => format!("{USER}?user={}", form::encode(user)),
+        _ => PATH.to_owned(),
+    };
     let actor = request.actor();
     match request.site.admin.clear_throttled(&actor, &wanted).await {
-        Ok(0) => request.done(PATH, "throttled_none", &[]),
-        Ok(_) => request.done(PATH, "throttled_freed", &[]),
+        Ok(0) => request.done(&back, "throttled_none", &[]),
+        Ok(_) => request.done(&back, "throttled_freed", &[]),
         Err(hindrance) => request.hindered(&hindrance),
     }
 }

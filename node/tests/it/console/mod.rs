@@ -6,6 +6,7 @@ mod changes;
 mod pages;
 mod settings;
 mod upstream;
+mod user;
 
 use crate::util::sites::{browser, follow, hidden, open_as};
 use crate::util::{Cluster, Options};
