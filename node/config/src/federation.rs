@@ -246,12 +246,12 @@ impl Value for Contact {
 }
 
 /// A table or list as in the file. Everything else is a text.
-fn as_in_the_file(text: &str) -> toml::Value {
+pub(super) fn as_in_the_file(text: &str) -> toml::Value {
     let value = toml_value(text.trim()).filter(|value| value.is_table() || value.is_array());
     value.unwrap_or_else(|| toml::Value::String(text.to_owned()))
 }
 
-fn by_language(
+pub(super) fn by_language(
     table: &toml::Table,
     read: fn(&toml::Value) -> Result<String, Mismatch>,
 ) -> Result<BTreeMap<String, String>, Mismatch> {

@@ -38,7 +38,7 @@ section! {
         /// value is used.
         attribute: String = "mail", Shared;
         /// Language of the email, such as `de`, for users without a `preferredLanguage` attribute.
-        /// Defaults to the language of the browser that made the change, or else English.
+        /// Defaults to the language of the browser that made the change, or else `web.default_language`.
         language: Option<Language> = "", Shared;
         /// Timeout for the SMTP server to accept the connection, the sender and the recipient.
         /// After the message has been sent, the server has ten minutes to reply.

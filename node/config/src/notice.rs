@@ -1,7 +1,9 @@
 //! `[web.notice]`: a notice above the login form.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::federation::{as_in_the_file, by_language};
 use super::schema::{Reader, section};
 use super::value::{Mismatch, Value, from_string};
 
@@ -23,25 +25,48 @@ section! {
 }
 
 section! {
-    /// The text of the notice. If there is no text in the language of the page, the other language
-    /// is shown. HTML is displayed as plain text.
+    /// The text of the notice. If there is no text in the language of the page, the English one
+    /// is shown, or else any other. HTML is displayed as plain text.
     pub struct WebNoticeText("web.notice.text") {
         /// English text of the notice.
         en: Option<Note> = "", Shared;
         /// German text of the notice.
         de: Option<Note> = "", Shared;
+        /// French text of the notice.
+        fr: Option<Note> = "", Shared;
+        /// Spanish text of the notice.
+        es: Option<Note> = "", Shared;
+        /// Portuguese text of the notice.
+        pt: Option<Note> = "", Shared;
+        /// Chinese text of the notice.
+        zh: Option<Note> = "", Shared;
+        /// Texts of the notice in the languages that `web.template_folder` adds.
+        other: Option<Notes> = "", Shared;
     }
 }
 
 impl WebNotice {
     /// The language and text of each version, if the notice is shown at a date and time in milliseconds since 1970.
-    pub fn at(&self, now: u64) -> Vec<(&'static str, String)> {
+    pub fn at(&self, now: u64) -> Vec<(String, String)> {
         let has_begun = self.from.is_none_or(|from| from.0 <= now);
         let has_ended = self.until.is_some_and(|until| until.0 <= now);
-        let texts = [("en", &self.text.en), ("de", &self.text.de)];
-        let texts = texts.into_iter().filter(|_| has_begun && !has_ended);
-        texts
-            .filter_map(|(language, text)| Some((language, text.as_ref()?.0.clone())))
+        if !has_begun || has_ended {
+            return Vec::new();
+        }
+        let text = &self.text;
+        let built_in = [
+            ("en", &text.en),
+            ("de", &text.de),
+            ("fr", &text.fr),
+            ("es", &text.es),
+            ("pt", &text.pt),
+            ("zh", &text.zh),
+        ];
+        let other = text.other.iter().flat_map(|notes| notes.0.clone());
+        built_in
+            .into_iter()
+            .filter_map(|(language, text)| Some((language.to_owned(), text.as_ref()?.0.clone())))
+            .chain(other)
             .collect()
     }
 
@@ -96,6 +121,29 @@ impl Value for Note {
     }
 }
 
+/// Short plain texts by language.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notes(pub BTreeMap<String, String>);
+
+impl Value for Notes {
+    const EXPECTED: &'static str =
+        "strings of 1 to 1000 characters by language, such as { it = \"Chiuso\" }";
+
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+        let table = value.as_table().ok_or_else(Mismatch::default)?;
+        let notes = by_language(table, |text| {
+            let note = Note::from_toml(text, Path::new(""));
+            note.map(|note| note.0)
+                .map_err(|_| Mismatch::because(format!("not {}", Note::EXPECTED)))
+        });
+        notes.map(Self)
+    }
+
+    fn text_to_toml(text: &str) -> toml::Value {
+        as_in_the_file(text)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -122,7 +170,17 @@ mod tests {
         for (now, count) in [(0, 0), (9_999, 0), (10_000, 1), (19_999, 1), (20_000, 0)] {
             assert_eq!(notice.at(now).len(), count, "{now}");
         }
-        assert_eq!(notice.at(10_000), [("de", "Hallo".to_owned())]);
+        assert_eq!(notice.at(10_000), [("de".to_owned(), "Hallo".to_owned())]);
+    }
+
+    #[test]
+    fn a_notice_can_be_in_any_language() {
+        let notice = notice("text.fr = \"Fermé\"\ntext.other = { it = \"Chiuso\" }").unwrap();
+        let expected = [("fr", "Fermé"), ("it", "Chiuso")];
+        assert_eq!(
+            notice.at(0),
+            expected.map(|(tag, text)| (tag.to_owned(), text.to_owned()))
+        );
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::mail::Language;
 use super::notice::WebNotice;
 use super::schema::section;
 use super::types::{Color, Link, Period, SameSite};
@@ -15,6 +16,9 @@ section! {
         logo: Option<String> = "", Shared;
         /// Color of buttons and links.
         primary_color: Color = "#1f4e79", Shared;
+        /// [Language](../operating/pages.md#languages) of pages and emails for users who request
+        /// no available language.
+        default_language: Language = "en", Shared;
         /// Directory with [templates and message files](http.md#pages) that override the built-in
         /// files of the same name. Changes to the files take effect without a restart.
         template_folder: Option<PathBuf> = "", Restart;

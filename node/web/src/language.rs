@@ -1,6 +1,6 @@
 //! Finds the language for an answer: from the parameter `locale`, then from `Accept-Language`.
 //!
-//! There are no errors: if a request names no available language, the answer is in English.
+//! There are no errors: if a request names no available language, the answer is in the default language.
 
 /// Longest language tag that is read, in bytes; no tag in use is longer.
 const TAG_MAX: usize = 35;
@@ -78,7 +78,7 @@ pub fn locale_of(query: &str) -> Option<Tag> {
         .find_map(Tag::parse)
 }
 
-/// One entry of `Accept-Language`; `None` if it is excluded, malformed, or `*`, which leads to English.
+/// One entry of `Accept-Language`; `None` if it is excluded, malformed, or `*`, which leads to the default language.
 fn range(text: &str) -> Option<(f32, Tag)> {
     let mut parts = text.split(';').map(str::trim);
     let tag = Tag::parse(parts.next()?)?;

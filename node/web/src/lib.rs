@@ -43,6 +43,7 @@ use arc_swap::ArcSwap;
 use assets::Assets;
 use castor_config::cluster_settings::Changes;
 use castor_config::{self as config, Live, Unfit, files};
+use language::Tag;
 use messages::Messages;
 use templates::Templates;
 use theme::Theme;
@@ -59,15 +60,18 @@ pub struct Look {
     pub title: String,
     /// Path of the CAS endpoints, such as `/cas`.
     pub prefix: String,
-    /// Texts.
+    /// Texts of the login pages and emails.
     pub messages: Messages,
+    /// Texts of the account page.
+    pub account_messages: Messages,
     /// Style sheets and pictures.
     pub assets: Assets,
     /// URL of the logo.
     pub logo: String,
     /// The page for people who have forgotten their password.
     forgotten: Option<String>,
-    templates: Templates,
+    /// Templates.
+    pub templates: Templates,
 }
 
 impl Look {
@@ -78,7 +82,17 @@ impl Look {
     pub fn build(config: &config::Web, prefix: &str) -> Result<Self, WebError> {
         let theme = Theme::from_accent(&config.primary_color.0);
         let assets = Assets::load(config.asset_folder.as_deref(), &theme, prefix)?;
-        let messages = Messages::load(config.template_folder.as_deref())?;
+        let mut messages = Messages::load(config.template_folder.as_deref())?;
+        let mut account_messages = Messages::load_account(config.template_folder.as_deref())?;
+        let language = &config.default_language.0;
+        let Some(default) = Tag::parse(language).filter(|tag| messages.set_default(tag)) else {
+            return Err(WebError(format!(
+                "web.default_language: there are no messages in {language}; put messages.{language}.toml \
+                 into web.template_folder"
+            )));
+        };
+        // Without texts in this language, the account page stays English.
+        account_messages.set_default(&default);
         let logo_name = config.logo.as_deref().unwrap_or("logo.svg");
         let logo = assets.url(logo_name).ok_or_else(|| {
             WebError(format!(
@@ -90,6 +104,7 @@ impl Look {
             title: config.title.clone(),
             prefix: prefix.to_owned(),
             messages,
+            account_messages,
             assets,
             logo,
             forgotten: config.help.password.as_ref().map(|link| link.0.clone()),

@@ -1,8 +1,8 @@
 //! The texts of the pages, by language.
 //!
-//! English and German are built in. A file `messages.de.toml` in the template folder replaces single texts of a
-//! built-in language. A file for another language adds it. Texts that it lacks are taken from the more general language
-//! (`de` for `de-AT`), otherwise from English.
+//! There are two catalogs: `messages` for the login pages and emails, and `account` for the account page. A file such as
+//! `messages.de.toml` in the template folder replaces single texts of a built-in language. A file for another language
+//! adds it. Texts that it lacks are taken from the more general language (`de` for `de-AT`), otherwise from English.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -14,11 +14,53 @@ use minijinja::value::Serde;
 use super::language::{LanguageWishes, Tag};
 use super::{WebError, read_bounded};
 
-const ENGLISH: &str = include_str!("../templates/messages.en.toml");
-const GERMAN: &str = include_str!("../templates/messages.de.toml");
+/// The texts that the account page shares with the console, in English and German.
+pub const SITE: [&str; 2] = [
+    include_str!("../templates/site.en.toml"),
+    include_str!("../templates/site.de.toml"),
+];
+
+const PAGES: Catalog = Catalog {
+    name: "messages",
+    english: include_str!("../templates/messages.en.toml"),
+    german: include_str!("../templates/messages.de.toml"),
+    translations: [
+        ("es", include_str!("../templates/messages.es.toml")),
+        ("fr", include_str!("../templates/messages.fr.toml")),
+        ("pt", include_str!("../templates/messages.pt.toml")),
+        ("zh", include_str!("../templates/messages.zh.toml")),
+    ],
+};
+const ACCOUNT: Catalog = Catalog {
+    name: "account",
+    english: concat!(
+        include_str!("../templates/site.en.toml"),
+        include_str!("../templates/account.en.toml")
+    ),
+    german: concat!(
+        include_str!("../templates/site.de.toml"),
+        include_str!("../templates/account.de.toml")
+    ),
+    translations: [
+        ("es", include_str!("../templates/account.es.toml")),
+        ("fr", include_str!("../templates/account.fr.toml")),
+        ("pt", include_str!("../templates/account.pt.toml")),
+        ("zh", include_str!("../templates/account.zh.toml")),
+    ],
+};
 const TEXTS_MAX: u64 = 256 * 1024;
 /// Most languages that a folder may add.
 const LANGUAGES_MAX: usize = 64;
+
+/// Built-in texts that share one set of keys.
+struct Catalog {
+    /// The first part of the names of its files.
+    name: &'static str,
+    english: &'static str,
+    german: &'static str,
+    /// The model-translated languages.
+    translations: [(&'static str, &'static str); 4],
+}
 
 /// Texts by key.
 pub type Table = BTreeMap<String, String>;
@@ -56,23 +98,44 @@ impl Texts {
 /// The texts of all languages. Each language has every key.
 #[derive(Debug)]
 pub struct Messages {
-    english: Texts,
+    /// For a request that names no available language.
+    default: Texts,
     languages: BTreeMap<Tag, Texts>,
 }
 
 impl Messages {
-    /// Loads the built-in texts, and replaces them with those in the folder.
+    /// Loads the built-in texts of the login pages and emails, and replaces them with those in the folder.
     ///
     /// # Errors
     /// A file cannot be read, is not named after a language, or has an unknown key.
     pub fn load(folder: Option<&Path>) -> Result<Self, WebError> {
+        Self::load_catalog(&PAGES, folder)
+    }
+
+    /// The same for the texts of the account page.
+    ///
+    /// # Errors
+    /// The same as for [`Self::load`].
+    pub fn load_account(folder: Option<&Path>) -> Result<Self, WebError> {
+        Self::load_catalog(&ACCOUNT, folder)
+    }
+
+    fn load_catalog(catalog: &Catalog, folder: Option<&Path>) -> Result<Self, WebError> {
         let mut files = match folder {
-            Some(folder) => files(folder)?,
+            Some(folder) => files(folder, catalog.name)?,
             None => BTreeMap::new(),
         };
-        let mut english = parse(ENGLISH).map_err(built_in)?;
+        // An institution whose only French is its own `fr-CA` wants that for all French browsers.
+        let superseded = catalog.translations.map(|(name, _)| {
+            let mut own = files.keys().filter(|tag| tag.language() == name);
+            own.next()
+                .filter(|first| first.as_str() != name)
+                .and_then(|_| Tag::parse(name))
+        });
+        let mut english = parse(catalog.english).map_err(built_in)?;
         let mut languages: BTreeMap<Tag, Table> = BTreeMap::new();
-        for (name, texts) in [("en", ENGLISH), ("de", GERMAN)] {
+        let originals = [("en", catalog.english), ("de", catalog.german)];
+        for (name, texts) in originals.into_iter().chain(catalog.translations) {
             let Some(tag) = Tag::parse(name) else {
                 return Err(built_in(format!("{name} is not a language")));
             };
@@ -93,6 +156,9 @@ impl Messages {
             texts = over(&texts, read(&path, &english)?);
             languages.insert(tag, texts);
         }
+        for tag in superseded.iter().flatten() {
+            languages.remove(tag);
+        }
         Ok(Self::of(english, languages))
     }
 
@@ -112,9 +178,18 @@ impl Messages {
     fn of(english: Table, languages: BTreeMap<Tag, Table>) -> Self {
         let languages = languages.into_iter();
         Self {
-            english: english.into(),
+            default: english.into(),
             languages: languages.map(|(tag, texts)| (tag, texts.into())).collect(),
         }
+    }
+
+    /// Makes a language the default instead of English. Returns whether it is available.
+    pub fn set_default(&mut self, tag: &Tag) -> bool {
+        let Some(texts) = self.best(tag).cloned() else {
+            return false;
+        };
+        self.default = texts;
+        true
     }
 
     /// Chooses the texts for a request.
@@ -125,7 +200,7 @@ impl Messages {
     /// The texts in the first of these languages that is there.
     pub fn first_of(&self, tags: &[Tag]) -> &Texts {
         let found = tags.iter().find_map(|tag| self.best(tag));
-        found.unwrap_or(&self.english)
+        found.unwrap_or(&self.default)
     }
 
     /// The available languages.
@@ -208,15 +283,15 @@ fn read(path: &Path, known: &Table) -> Result<Table, WebError> {
     Ok(texts)
 }
 
-/// The files of a folder that are named `messages.LANGUAGE.toml`.
-fn files(folder: &Path) -> Result<BTreeMap<Tag, PathBuf>, WebError> {
+/// The files of a folder that are named `CATALOG.LANGUAGE.toml`.
+fn files(folder: &Path, catalog: &str) -> Result<BTreeMap<Tag, PathBuf>, WebError> {
     let fail = |says: String| WebError(format!("{}: {says}", folder.display()));
     let unreadable = |e: std::io::Error| fail(format!("cannot read the folder: {e}"));
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(folder).map_err(unreadable)? {
         let entry = entry.map_err(unreadable)?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let language = name.strip_prefix("messages.");
+        let language = name.strip_prefix(&format!("{catalog}."));
         let Some(language) = language.and_then(|rest| rest.strip_suffix(".toml")) else {
             continue;
         };
@@ -260,20 +335,50 @@ mod tests {
 
     #[test]
     fn the_built_in_languages_have_the_same_keys_and_placeholders() {
-        let english = parse(ENGLISH).unwrap();
-        let german = parse(GERMAN).unwrap();
+        let placeholder = regex::Regex::new(r"\{[^}]*\}").unwrap();
+        let places = |text: &str| {
+            let found = placeholder.find_iter(text);
+            let mut places: Vec<_> = found.map(|it| it.as_str().to_owned()).collect();
+            places.sort();
+            places
+        };
         let keys = |texts: &Table| texts.keys().cloned().collect::<Vec<_>>();
-        assert_eq!(keys(&english), keys(&german));
-        for (key, text) in &english {
-            let places =
-                |text: &str| ["{service}", "{wait}"].map(|place| text.matches(place).count());
-            assert_eq!(places(text), places(&german[key]), "{key}");
-            assert!(!text.is_empty() && !german[key].is_empty(), "{key}");
-            assert!(
-                text != &german[key] || key == "dir" || key == "brand_tagline",
-                "{key} is not translated"
-            );
+        for catalog in [PAGES, ACCOUNT] {
+            let english = parse(catalog.english).unwrap();
+            for (language, source) in catalog
+                .translations
+                .into_iter()
+                .chain([("de", catalog.german)])
+            {
+                let file = format!("{}.{language}.toml", catalog.name);
+                let texts = parse(source).unwrap();
+                assert_eq!(keys(&english), keys(&texts), "{file}");
+                assert!(texts["lang"].starts_with(language), "{file}");
+                assert!(
+                    language == "de" || source.starts_with("# Model-translated"),
+                    "{file}"
+                );
+                for (key, text) in &english {
+                    assert_eq!(places(text), places(&texts[key]), "{file}: {key}");
+                    assert!(!text.is_empty() && !texts[key].is_empty(), "{file}: {key}");
+                    // Words such as "Code" and "{number} min" are the same in several languages.
+                    let is_translated = text != &texts[key] || text.len() < 16;
+                    assert!(is_translated, "{file}: {key} is not translated");
+                }
+            }
         }
+    }
+
+    #[test]
+    fn an_own_variant_takes_precedence_over_a_model_translation() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+        let load = || Messages::load(Some(dir.path())).unwrap();
+        write("messages.fr-CA.toml", "login_title = \"Bienvenue\"\n");
+        assert_eq!(title(&load(), "fr"), "Bienvenue");
+        write("messages.fr.toml", "");
+        assert_eq!(title(&load(), "fr"), "Connexion");
+        assert_eq!(title(&load(), "fr-CA"), "Bienvenue");
     }
 
     #[test]
@@ -283,8 +388,10 @@ mod tests {
             ("", "Sign in"),
             ("de", "Anmelden"),
             ("de-CH", "Anmelden"),
-            ("fr, de;q=0.5, en;q=0.4", "Anmelden"),
-            ("fr, de;q=0.4, en-GB;q=0.5", "Sign in"),
+            ("it, de;q=0.5, en;q=0.4", "Anmelden"),
+            ("it, de;q=0.4, en-GB;q=0.5", "Sign in"),
+            ("fr-CH, de;q=0.5", "Connexion"),
+            ("zh-CN", "登录"),
             ("tlh, *", "Sign in"),
         ] {
             assert_eq!(title(&messages, header), expected, "{header}");
@@ -308,7 +415,7 @@ mod tests {
             ("de", "Anmelden"),
             ("de-AT", "Servus"),
             ("he", "כניסה"),
-            ("pt-PT", "Welcome"),
+            ("pt-PT", "Entrar"),
         ] {
             assert_eq!(title(&messages, header), expected, "{header}");
         }

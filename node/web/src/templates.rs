@@ -75,6 +75,7 @@ const BUILT_IN: [(&str, &str); 25] = [
 pub struct Templates {
     chosen: Environment<'static>,
     built_in: Environment<'static>,
+    account: Vec<(String, String)>,
 }
 
 impl Templates {
@@ -85,8 +86,15 @@ impl Templates {
     pub fn load(folder: Option<&Path>) -> Result<Self, WebError> {
         let built_in = environment(&BUILT_IN)?;
         let mut chosen = built_in.clone();
+        let mut account = Vec::new();
         if let Some(folder) = folder {
             for (name, source) in read_folder(folder)? {
+                // The prefix keeps these names apart from those of the other templates.
+                match name.strip_prefix("account.") {
+                    Some("html") => account.push((name.clone(), source.clone())),
+                    Some(rest) => account.push((rest.to_owned(), source.clone())),
+                    None => {}
+                }
                 chosen
                     .add_template_owned(name.clone(), source)
                     .map_err(|e| {
@@ -94,7 +102,16 @@ impl Templates {
                     })?;
             }
         }
-        Ok(Self { chosen, built_in })
+        Ok(Self {
+            chosen,
+            built_in,
+            account,
+        })
+    }
+
+    /// Name and source of the templates that replace those of the account page. Only their syntax is checked.
+    pub fn of_account(&self) -> &[(String, String)] {
+        &self.account
     }
 
     /// Renders a page. If a replaced template fails, the built-in one is used.

@@ -554,10 +554,7 @@ const RULES: &[(&str, What)] = &[
         "cas.view.*",
         What::Dropped("see [web]: title, logo, colour, templates"),
     ),
-    (
-        "cas.locale.*",
-        What::Dropped("there is no setting for the language of pages"),
-    ),
+    ("cas.locale.*", What::Dropped("set web.default_language")),
     (
         "cas.message-bundle.*",
         What::Dropped("see web.template_folder"),

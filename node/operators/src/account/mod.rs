@@ -32,7 +32,7 @@ use axum::routing::{get, post};
 use minijinja::{Value, context};
 
 use crate::admin::Admin;
-use crate::site::look::{Look, Templates, Texts};
+use crate::site::look::{Look, Templates};
 use crate::site::signed_in_request::UncheckedRequest;
 use crate::site::{Again, ProvenChange, Site, pending_form, signed_in_request};
 use castor_cluster::tickets::Session;
@@ -65,10 +65,6 @@ const TEMPLATES: Templates = &[
         include_str!("../../templates/account/codes.html"),
     ),
 ];
-const TEXTS: Texts = [
-    include_str!("../../templates/account/account.en.toml"),
-    include_str!("../../templates/account/account.de.toml"),
-];
 
 /// The state of the page; cheap to clone.
 #[derive(Clone, Debug)]
@@ -85,8 +81,8 @@ impl Account {
     /// A built-in template or text is wrong, which the tests rule out.
     pub fn new(sso: Arc<Sso>, admin: Admin) -> Result<Self, WebError> {
         let kinds = Factor::OWN.map(|factor| kinds::of(factor).account_page());
-        let pages: Vec<_> = kinds.into_iter().chain([(TEMPLATES, TEXTS)]).collect();
-        let look = Arc::new(Look::new(&pages)?);
+        let pages: Vec<_> = kinds.into_iter().chain([TEMPLATES]).collect();
+        let look = Arc::new(Look::of_account(&pages)?);
         Ok(Self { sso, admin, look })
     }
 
@@ -228,17 +224,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_languages_have_every_text() {
-        let keys = |text: &str| {
-            let table: toml::Table = text.parse().unwrap();
-            let keys = table.keys().cloned();
-            keys.collect::<std::collections::BTreeSet<_>>()
-        };
-        let [english, german] = TEXTS.map(keys);
-        assert_eq!(english, german);
+    fn every_kind_of_factor_has_its_texts() {
+        let messages = castor_web::messages::Messages::load_account(None).unwrap();
+        let english = messages.first_of(&[]);
         for factor in Factor::OWN {
-            let [english, german] = kinds::of(factor).account_page().1.map(keys);
-            assert_eq!(english, german);
             let thing = factor.names().thing;
             for key in [
                 format!("account_demanded_by_{thing}"),
@@ -250,7 +239,7 @@ mod tests {
                 format!("account_{thing}_late"),
                 format!("{thing}_wrong"),
             ] {
-                assert!(english.contains(&key), "{key} is missing");
+                assert!(english.contains_key(&key), "{key} is missing");
             }
         }
     }

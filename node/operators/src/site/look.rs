@@ -1,4 +1,6 @@
-//! Layout and texts of the sites. They are built in; name, logo and colours are those of the other pages.
+//! Layout and texts of the sites. Name, logo and colours are those of the other pages.
+//!
+//! The template folder can replace templates and texts of the account page, but not those of the console.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -11,7 +13,7 @@ use crate::admin::Hindrance;
 use castor_sso::sign_in::request::{RequestContext, set_cookie};
 use castor_web::form::{self, Form};
 use castor_web::headers::{self, Needs};
-use castor_web::messages::Messages;
+use castor_web::messages::{self, Messages};
 use castor_web::{WebError, cookies, templates};
 
 /// Most instructions of one page: its longest list needs a few ten thousand.
@@ -39,10 +41,6 @@ const FRAME: [(&str, &str); 4] = [
         include_str!("../../templates/site/continue.html"),
     ),
 ];
-const TEXTS: [&str; 2] = [
-    include_str!("../../templates/site/frame.en.toml"),
-    include_str!("../../templates/site/frame.de.toml"),
-];
 
 /// What a cookie says of a change that was not made.
 const REFUSED: &str = "refused";
@@ -56,21 +54,18 @@ pub(crate) type Texts = [&'static str; 2];
 #[derive(Debug)]
 pub(crate) struct Look {
     templates: Environment<'static>,
-    messages: Messages,
+    /// The texts of the console. The account page has those of [`castor_web::Look`], which a reload replaces.
+    fixed: Option<Messages>,
 }
 
 impl Look {
-    /// The look of a site with these pages.
+    /// The look of the console with these pages.
     ///
     /// # Errors
     /// A template or text is wrong.
     pub(crate) fn new(pages: &[(Templates, Texts)]) -> Result<Self, WebError> {
-        let own = pages.iter().flat_map(|(templates, _)| *templates).copied();
-        let all: Vec<_> = FRAME.into_iter().chain(own).collect();
-        let mut templates = templates::environment(&all)?;
-        templates.set_fuel(Some(FUEL));
-        text::add_to(&mut templates);
-        let [english, german] = TEXTS;
+        let templates = environment(pages.iter().map(|(templates, _)| *templates))?;
+        let [english, german] = messages::SITE;
         let (mut english, mut german) = (english.to_owned(), german.to_owned());
         for (_, [own_english, own_german]) in pages {
             english.push_str(own_english);
@@ -78,7 +73,18 @@ impl Look {
         }
         Ok(Self {
             templates,
-            messages: Messages::built_in(&english, &german)?,
+            fixed: Some(Messages::built_in(&english, &german)?),
+        })
+    }
+
+    /// The look of the account page with these templates.
+    ///
+    /// # Errors
+    /// A template is wrong.
+    pub(crate) fn of_account(pages: &[Templates]) -> Result<Self, WebError> {
+        Ok(Self {
+            templates: environment(pages.iter().copied())?,
+            fixed: None,
         })
     }
 
@@ -90,12 +96,13 @@ impl Look {
         template: &str,
         own: Value,
     ) -> Response {
-        let texts = self.messages.pick(&context.languages());
+        let web = context.sso.web.look();
+        let messages = self.fixed.as_ref().unwrap_or(&web.account_messages);
+        let texts = messages.pick(&context.languages());
         let done = done::<S>(context.headers);
         let find = |key: &str| texts.get(key).cloned();
         let said = done.as_ref();
         let said = said.and_then(|done| text::fill(find, &done.key, &done.values));
-        let web = context.sso.web.look();
         let asset = |name: &str| web.assets.url(name).unwrap_or_default();
         let prefix = context.sso.prefix();
         let shared = context! {
@@ -115,9 +122,8 @@ impl Look {
                 favicon => asset("favicon.svg"),
             },
         };
-        let template = self.templates.get_template(template);
-        let html = template.and_then(|template| template.render(context! { ..own, ..shared }));
-        let (status, html) = match html {
+        let values = context! { ..own, ..shared };
+        let (status, html) = match self.render(&web, template, values) {
             Ok(html) => (status, html),
             Err(error) => {
                 // Log reference: files/template
@@ -135,6 +141,32 @@ impl Look {
             set_cookie(&mut response, set_done::<S>("", 0));
         }
         response
+    }
+
+    /// Renders a page. If a replaced template fails, the built-in ones are used.
+    fn render(
+        &self,
+        web: &castor_web::Look,
+        name: &str,
+        values: Value,
+    ) -> Result<String, minijinja::Error> {
+        let replacements = web.templates.of_account();
+        if self.fixed.is_none() && !replacements.is_empty() {
+            // Compiled for each request: the page is rarely opened, and a reload then needs no cache to be cleared.
+            let mut chosen = self.templates.clone();
+            let mut replacements = replacements.iter().cloned();
+            let html = replacements
+                .try_for_each(|(name, source)| chosen.add_template_owned(name, source))
+                .and_then(|()| chosen.get_template(name)?.render(values.clone()));
+            match html {
+                Ok(html) => return Ok(html),
+                Err(error) => {
+                    // Log reference: files/template
+                    tracing::error!(template = name, error = %templates::tell(&error), "a replaced template failed");
+                }
+            }
+        }
+        self.templates.get_template(name)?.render(values)
     }
 }
 
@@ -217,6 +249,15 @@ impl<S: Site> SignedInRequest<S> {
         set_cookie(&mut response, set_done::<S>(&text, 60));
         response
     }
+}
+
+/// The frame and these templates.
+fn environment(pages: impl Iterator<Item = Templates>) -> Result<Environment<'static>, WebError> {
+    let all: Vec<_> = FRAME.into_iter().chain(pages.flatten().copied()).collect();
+    let mut templates = templates::environment(&all)?;
+    templates.set_fuel(Some(FUEL));
+    text::add_to(&mut templates);
+    Ok(templates)
 }
 
 /// The cookie with the result of a change, for the next page.

@@ -107,7 +107,7 @@ pub(super) fn write(texts: &Texts, config: &Config, notice: &Notice, when: u64) 
     };
     let subject = say(&key, "", "");
     let mut parts = vec![vec![
-        format!("{subject}."),
+        say("mail_first_line", "subject", &subject),
         say(&format!("{key}_more"), "number", &left),
     ]];
     if notice.what != What::Test {

@@ -156,6 +156,35 @@ async fn a_remembered_browser_is_named_and_can_be_forgotten() {
 }
 
 #[tokio::test]
+async fn the_template_folder_translates_the_page_and_replaces_its_templates() {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, text) in [
+        ("account.it.toml", "account_title = \"Il tuo account\""),
+        (
+            "account.frame.html",
+            "<p>House style</p>{% block title %}{% endblock %}{% block head %}{% endblock %}\
+             {% block main %}{% endblock %}",
+        ),
+        ("account.app.html", "{{ misspelt }}"),
+    ] {
+        std::fs::write(folder.path().join(name), text).unwrap();
+    }
+    let path: &str = folder.path().to_str().unwrap().to_owned().leak();
+    let cluster = cluster(&[("web.template_folder", path)]).await;
+    let node = &cluster.nodes[0];
+    for (language, title) in [("it", "Il tuo account"), ("fr", "Votre compte")] {
+        let (jane, _) = signed_in(node, CASUSER, None).await;
+        let mut jane = jane.with("accept-language", language);
+        let page = jane.get(&node.router, ACCOUNT).await;
+        let is_own = page.body.contains("House style") && page.body.contains(title);
+        assert!(is_own, "{}", page.body);
+        // The built-in page stands in for a template that fails.
+        let setup = send(&mut jane, node, (&page, "/app"), &[]).await;
+        assert!(setup.body.contains("class=\"secret\""), "{}", setup.body);
+    }
+}
+
+#[tokio::test]
 async fn the_page_speaks_both_languages() {
     let cluster = cluster(&[]).await;
     let node = &cluster.nodes[0];

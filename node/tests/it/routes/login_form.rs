@@ -352,7 +352,7 @@ async fn too_many_sign_ins_are_told_so_and_validations_go_on() {
 async fn pages_speak_the_language_that_is_wanted_and_the_form_keeps_it() {
     let cluster = Cluster::one().await;
     let router = &cluster.nodes[0].router;
-    let mut browser = Browser::new().with("accept-language", "fr, de-AT;q=0.8, en;q=0.5");
+    let mut browser = Browser::new().with("accept-language", "it, de-AT;q=0.8, en;q=0.5");
     let german = browser.get(router, "/cas/login").await;
     assert!(german.body.contains("<html lang=\"de\" dir=\"ltr\">"));
     assert!(german.body.contains("Benutzername") && german.body.contains("action=\"login\""));

@@ -74,7 +74,9 @@ impl CodeFailure {
             Self::Unknown => text("device_unknown"),
             Self::Used => text("device_used"),
             Self::Origin => text("device_origin"),
-            Self::Throttled(seconds) => text("device_throttled").replace("{wait}", &wait(seconds)),
+            Self::Throttled(seconds) => {
+                text("device_throttled").replace("{wait}", &wait(seconds, texts))
+            }
             Self::NotNow => text("device_not_now"),
         }
     }

@@ -19,7 +19,7 @@ use minijinja::context;
 use minijinja::value::{Serde, Value};
 use serde::Serialize;
 
-use super::language::LanguageWishes;
+use super::language::{LanguageWishes, Tag};
 use super::messages::{self, Texts};
 use super::paths::OIDC_DEVICE;
 use super::{Look, templates};
@@ -120,7 +120,7 @@ impl Failure {
     fn text(self, texts: &Texts) -> String {
         let text = messages::text(texts, self.key());
         match self {
-            Self::Throttled { seconds } => text.replace("{wait}", &wait(seconds)),
+            Self::Throttled { seconds } => text.replace("{wait}", &wait(seconds, texts)),
             _ => text.to_owned(),
         }
     }
@@ -177,7 +177,7 @@ pub struct LoginPage {
     /// Initial value of the user name.
     pub username: String,
     /// The notice for everybody: the language and text of each version.
-    pub notice: Vec<(&'static str, String)>,
+    pub notice: Vec<(String, String)>,
     /// Whether the application requires fresh credentials.
     pub renew: bool,
     /// Whether the form has the box `rememberMe`.
@@ -460,11 +460,14 @@ fn login_context(
 }
 
 /// The notice in the language of the page, or else its first version.
-fn notice(versions: &[(&'static str, String)], texts: &Texts) -> Option<Value> {
-    let language = messages::text(texts, "lang").split('-').next();
-    let own = versions.iter().find(|(own, _)| Some(*own) == language);
+fn notice(versions: &[(String, String)], texts: &Texts) -> Option<Value> {
+    let language = Tag::parse(messages::text(texts, "lang"));
+    let own = std::iter::successors(language, Tag::wider).find_map(|tag| {
+        let mut versions = versions.iter();
+        versions.find(|(own, _)| own.eq_ignore_ascii_case(tag.as_str()))
+    });
     let (lang, text) = own.or(versions.first())?;
-    Some(context! { lang => *lang, text => text.as_str() })
+    Some(context! { lang => lang.as_str(), text => text.as_str() })
 }
 
 fn warn_context(warn: &WarnPage, stay_url: &str, texts: &Texts) -> Value {
@@ -480,11 +483,11 @@ fn warn_context(warn: &WarnPage, stay_url: &str, texts: &Texts) -> Value {
     }
 }
 
-/// A duration in units that need no translation, rounded up.
-fn wait(seconds: u64) -> String {
+/// A duration, rounded up.
+fn wait(seconds: u64, texts: &Texts) -> String {
     match seconds {
-        0..120 => format!("{seconds} s"),
-        _ => format!("{} min", seconds.div_ceil(60)),
+        0..120 => messages::counted(texts, "wait_seconds", seconds),
+        _ => messages::counted(texts, "wait_minutes", seconds.div_ceil(60)),
     }
 }
 

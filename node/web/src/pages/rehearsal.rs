@@ -255,7 +255,7 @@ pub(super) fn full_login() -> LoginPage {
         failure: Some(Failure::Credentials),
         help: Some("https://id.example.edu/help".into()),
         username: "casuser".into(),
-        notice: vec![("en", "Maintenance".into())],
+        notice: vec![("en".into(), "Maintenance".into())],
         renew: true,
         remember_me: true,
         warn: true,

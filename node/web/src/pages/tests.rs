@@ -3,7 +3,6 @@
 use super::rehearsal::{full_login, full_warn, plain_pages};
 use super::*;
 use crate::Web;
-use crate::language::Tag;
 use castor_config::{Config, Live, Sources, load};
 use std::path::Path;
 
@@ -68,8 +67,9 @@ fn a_logo_that_this_node_does_not_have_is_refused_before_it_is_shared() {
 fn a_notice_is_text_in_the_language_of_the_page_or_the_other_one() {
     let look = look();
     let shown = |locale: &str, notice: Vec<(&'static str, String)>| {
+        let notice = notice.into_iter();
         let login = LoginPage {
-            notice,
+            notice: notice.map(|(tag, text)| (tag.to_owned(), text)).collect(),
             ..LoginPage::default()
         };
         let html = page_in(locale, &look, &Page::Login(Box::new(login)));
@@ -82,6 +82,9 @@ fn a_notice_is_text_in_the_language_of_the_page_or_the_other_one() {
     assert_eq!(shown("de-AT", both()).unwrap(), "de\" dir=\"auto\">Auf");
     let german = both().split_off(1);
     assert_eq!(shown("en", german).unwrap(), "de\" dir=\"auto\">Auf");
+    let mut three = both();
+    three.push(("zh", "维护".to_owned()));
+    assert_eq!(shown("zh-CN", three).unwrap(), "zh\" dir=\"auto\">维护");
     assert_eq!(shown("en", Vec::new()), None);
 }
 
@@ -252,4 +255,19 @@ fn the_page_before_an_application_names_it_and_works_without_scripts() {
         assert!(html.contains(part), "{part}\n{html}");
     }
     assert!(!html.contains("<script"));
+}
+
+#[test]
+fn the_default_language_is_for_requests_that_name_no_available_one() {
+    let mut web = config(None);
+    web.default_language.0 = "fr".into();
+    let look = Look::build(&web, "/cas").unwrap();
+    let page = Page::Login(Box::default());
+    assert!(page_in("it", &look, &page).contains("<html lang=\"fr\""));
+    assert!(page_in("en", &look, &page).contains("<html lang=\"en\""));
+    assert_eq!(look.account_messages.first_of(&[])["lang"], "fr");
+
+    web.default_language.0 = "it".into();
+    let error = Look::build(&web, "/cas").unwrap_err().to_string();
+    assert!(error.contains("messages.it.toml"), "{error}");
 }

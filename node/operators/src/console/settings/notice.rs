@@ -1,4 +1,4 @@
-//! `/console/settings/notice`: the notice above the login form, in both languages, with its begin and end.
+//! `/console/settings/notice`: the notice above the login form, in English and German, with its begin and end.
 
 use axum::response::Response;
 use castor_documents::Version;
@@ -16,6 +16,14 @@ const KEYS: [&str; 4] = [
     "web.notice.text.de",
     "web.notice.from",
     "web.notice.until",
+];
+/// The texts that the form does not show. They are removed with the notice, or it would stay in another language.
+const TRANSLATIONS: [&str; 5] = [
+    "web.notice.text.fr",
+    "web.notice.text.es",
+    "web.notice.text.pt",
+    "web.notice.text.zh",
+    "web.notice.text.other",
 ];
 /// Differences to UTC that are in use, in minutes.
 const QUARTERS: [i32; 9] = [-570, -210, -150, 210, 270, 330, 345, 390, 570];
@@ -62,7 +70,7 @@ fn page(request: &SignedInRequest, notice: &Notice, refused: &str) -> Response {
             zone => notice.zone.as_str(),
             zones => zones(),
             seen => KEYS.map(|key| request.seen_setting(key)).join(" "),
-            is_set => !(english.is_empty() && german.is_empty()),
+            is_set => !(english.is_empty() && german.is_empty() && translations(request).is_empty()),
             refused,
             keeps => request.site.admin.cluster_documents().is_some(),
         },
@@ -97,6 +105,10 @@ pub(super) async fn save(request: SignedInRequest) -> Response {
         let content = is_kept.then(|| toml::Value::String(value).to_string());
         change(key, content, seen.next().unwrap_or_default())
     });
+    let removed = translations(&request)
+        .into_iter()
+        .filter(|_| wish == "remove");
+    let changes = changes.chain(removed.map(|key| change(key, None, &request.seen_setting(key))));
     let said = match wish.as_str() {
         "remove" => "notice_removed",
         _ => "notice_saved",
@@ -105,6 +117,19 @@ pub(super) async fn save(request: SignedInRequest) -> Response {
         Ok(_) => request.done(&format!("{PATH}/notice"), said, &[]),
         Err(refused) => page(&request, &notice, &message(&refused)),
     }
+}
+
+/// Those of [`TRANSLATIONS`] that are set.
+fn translations(request: &SignedInRequest) -> Vec<&'static str> {
+    let mut keys = TRANSLATIONS.to_vec();
+    keys.retain(|key| {
+        request
+            .setting(key)
+            .last()
+            .and_then(Version::content)
+            .is_some()
+    });
+    keys
 }
 
 /// The difference to UTC with which a moment is written.

@@ -3,7 +3,8 @@
 //! | another kind needs | in |
 //! |---|---|
 //! | its names | [`Factor`], where the compiler asks for the rest |
-//! | a [`Kind`], with its page and texts for `/account` | a folder here |
+//! | a [`Kind`], with its page for `/account` | a folder here |
+//! | its texts for `/account` | `node/web/templates/account.*.toml` |
 //! | a field in [`Record`], where nodes keep it | `record.rs` |
 //! | its part of the page that asks for a factor, and texts for mails | `node/web/templates/factor.html`, `messages.*.toml` |
 //! | names in the console | `node/operators/templates/console/*.toml`: `demand_`, `factor_`, `factors_` |
@@ -56,8 +57,8 @@ impl From<Shown> for NotProved {
     }
 }
 
-/// A template for `/account` with its name, and its texts in English and German.
-pub type AccountPage = (&'static [(&'static str, &'static str)], [&'static str; 2]);
+/// A template for `/account` with its name.
+pub type AccountPage = &'static [(&'static str, &'static str)];
 
 /// What a kind of second factor needs. People register *things*, such as an app or a security key.
 pub trait Kind: Debug + Sync {

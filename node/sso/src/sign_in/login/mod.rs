@@ -362,7 +362,7 @@ impl RequestContext<'_> {
         response
     }
 
-    fn notice(&self) -> Vec<(&'static str, String)> {
+    fn notice(&self) -> Vec<(String, String)> {
         let notice = &self.sso.config.load().web.notice;
         notice.at(self.sso.tickets.date_now())
     }

@@ -164,10 +164,7 @@ impl Kind for Apps {
     }
 
     fn account_page(&self) -> AccountPage {
-        (
-            &[("app.html", include_str!("account.html"))],
-            [include_str!("texts.en.toml"), include_str!("texts.de.toml")],
-        )
+        &[("app.html", include_str!("account.html"))]
     }
 
     fn pack(&self, seed: &Seed) -> Vec<u8> {

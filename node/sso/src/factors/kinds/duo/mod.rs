@@ -45,7 +45,7 @@ impl Kind for Duo {
     }
 
     fn account_page(&self) -> AccountPage {
-        (&[], ["", ""])
+        &[]
     }
 
     fn pack(&self, _: &Seed) -> Vec<u8> {

@@ -120,10 +120,7 @@ impl Kind for Keys {
     }
 
     fn account_page(&self) -> AccountPage {
-        (
-            &[("key.html", include_str!("account.html"))],
-            [include_str!("texts.en.toml"), include_str!("texts.de.toml")],
-        )
+        &[("key.html", include_str!("account.html"))]
     }
 
     fn pack(&self, seed: &Seed) -> Vec<u8> {
