@@ -3,6 +3,8 @@
 //! There are two catalogs: `messages` for the login pages and emails, and `account` for the account page. A file such as
 //! `messages.de.toml` in the template folder replaces single texts of a built-in language. A file for another language
 //! adds it. Texts that it lacks are taken from the more general language (`de` for `de-AT`), otherwise from English.
+//!
+//! A text that the folder replaces in English also takes precedence over a model translation: it may name the help desk.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -132,7 +134,9 @@ impl Messages {
                 .filter(|first| first.as_str() != name)
                 .and_then(|_| Tag::parse(name))
         });
-        let mut english = parse(catalog.english).map_err(built_in)?;
+        let known = parse(catalog.english).map_err(built_in)?;
+        let mut english = known.clone();
+        let mut own_english = Table::new();
         let mut languages: BTreeMap<Tag, Table> = BTreeMap::new();
         let originals = [("en", catalog.english), ("de", catalog.german)];
         for (name, texts) in originals.into_iter().chain(catalog.translations) {
@@ -140,11 +144,16 @@ impl Messages {
                 return Err(built_in(format!("{name} is not a language")));
             };
             let mut texts = over(&english, parse(texts).map_err(built_in)?);
-            if let Some(path) = files.remove(&tag) {
-                texts = over(&texts, read(&path, &english)?);
+            if name != "de" {
+                texts = over(&texts, own_english.clone());
             }
+            let own = files.remove(&tag).map(|path| read(&path, &known));
+            let own = own.transpose()?.unwrap_or_default();
+            texts = over(&texts, own.clone());
             if name == "en" {
                 english.clone_from(&texts);
+                own_english = own;
+                own_english.retain(|key, _| key != "lang" && key != "dir");
             }
             languages.insert(tag, texts);
         }
@@ -153,7 +162,7 @@ impl Messages {
             let wider = std::iter::successors(tag.wider(), Tag::wider);
             let base = wider.filter_map(|tag| languages.get(&tag)).next();
             let mut texts = over(base.unwrap_or(&english), own_language(&tag));
-            texts = over(&texts, read(&path, &english)?);
+            texts = over(&texts, read(&path, &known)?);
             languages.insert(tag, texts);
         }
         for tag in superseded.iter().flatten() {
@@ -382,6 +391,23 @@ mod tests {
     }
 
     #[test]
+    fn an_own_english_text_is_not_lost_to_a_model_translation() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+        write(
+            "messages.en.toml",
+            "footer = \"Call 555\"\nlang = \"en-GB\"\n",
+        );
+        write("messages.es.toml", "footer = \"Llame al 555\"\n");
+        let messages = Messages::load(Some(dir.path())).unwrap();
+        let texts = |tag| messages.first_of(&[Tag::parse(tag).unwrap()]);
+        assert_eq!(texts("fr")["footer"], "Call 555");
+        assert_eq!(texts("fr")["lang"], "fr");
+        assert_eq!(texts("fr")["login_title"], "Connexion");
+        assert_eq!(texts("es")["footer"], "Llame al 555");
+    }
+
+    #[test]
     fn the_first_language_that_is_there_is_taken() {
         let messages = Messages::load(None).unwrap();
         for (header, expected) in [
@@ -415,7 +441,7 @@ mod tests {
             ("de", "Anmelden"),
             ("de-AT", "Servus"),
             ("he", "כניסה"),
-            ("pt-PT", "Entrar"),
+            ("pt-PT", "Welcome"),
         ] {
             assert_eq!(title(&messages, header), expected, "{header}");
         }
