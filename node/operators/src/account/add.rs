@@ -16,13 +16,13 @@ use castor_ops::audit::{Action, Reason, Why};
 use castor_services::authentication::Authentication;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds::{self, Answer, Asking, NotProved, Seed};
-use castor_sso::factors::record::NotAdded;
+use castor_sso::factors::record::{NotAdded, tidy};
 use castor_sso::factors::{Factors, Record, Shown};
 use castor_sso::mail::What;
 use castor_sso::sign_in::sites::ACCOUNT;
 use castor_web::pages::ErrorKind;
 use castor_web::paths::LOGIN;
-use castor_web::{client_ip, form};
+use castor_web::{client_ip, form, messages};
 
 /// The end of the place that registers a thing.
 pub(super) const CONFIRM: &str = "-confirm";
@@ -99,6 +99,17 @@ impl SignedInRequest {
         self.page_as(status, &format!("{thing}.html"), page)
     }
 
+    /// The name that the user typed for an app or key, or else a word for it in the user's language.
+    fn name_of_new(&self, factor: Factor, seed: &Seed) -> String {
+        let key = match seed.is_passkey {
+            true => "key_passkey_unnamed".to_owned(),
+            false => format!("{}_unnamed", factor.names().thing),
+        };
+        let look = self.site.sso.web.look();
+        let texts = look.account_messages.pick(&self.context().languages());
+        tidy(self.given("name"), messages::text(texts, &key))
+    }
+
     /// A value for a hidden field. It is sealed for this session, so it proves that its owner could add a thing.
     fn sealed(&self, factor: Factor, value: &[u8]) -> Option<String> {
         let key = self.session.key();
@@ -163,9 +174,10 @@ pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Respons
         record: &record,
         seed: &seed,
     };
+    let name = request.name_of_new(factor, &seed);
     let answer = Answer {
         text: request.given(names.field),
-        name: request.given("name"),
+        name: &name,
         event: &request.client.request_id,
     };
     let add = match kinds::of(factor).prove(factors, &page, answer).await {

@@ -238,6 +238,7 @@ mod tests {
                 format!("account_{thing}_added"),
                 format!("account_{thing}_late"),
                 format!("{thing}_wrong"),
+                format!("{thing}_unnamed"),
             ] {
                 assert!(english.contains_key(&key), "{key} is missing");
             }

@@ -185,6 +185,21 @@ async fn the_template_folder_translates_the_page_and_replaces_its_templates() {
 }
 
 #[tokio::test]
+async fn an_app_without_a_name_is_named_in_the_language_of_the_user() {
+    let cluster = cluster(&[]).await;
+    let node = &cluster.nodes[0];
+    let (jane, page) = signed_in(node, CASUSER, None).await;
+    let mut jane = jane.with("accept-language", "es");
+    let setup = send(&mut jane, node, (&page, "/app"), &[]).await;
+    let key = between(&setup.body, "<code class=\"secret\">", "<").unwrap();
+    let sealed = between(&setup.body, "name=\"sealed\" value=\"", "\"").unwrap();
+    let code = Phone::new(key).code();
+    let fields = [("sealed", sealed), ("name", " "), ("code", &*code)];
+    send(&mut jane, node, (&setup, "/app-confirm"), &fields).await;
+    assert_eq!(record(node, "casuser").apps[0].name, "Aplicación");
+}
+
+#[tokio::test]
 async fn the_page_speaks_both_languages() {
     let cluster = cluster(&[]).await;
     let node = &cluster.nodes[0];
