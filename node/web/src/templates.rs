@@ -15,7 +15,11 @@ const TEMPLATES_MAX: usize = 64;
 /// Most instructions of one page; the built-in pages need a few hundred.
 const FUEL: u64 = 100_000;
 
-const BUILT_IN: [(&str, &str); 25] = [
+/// The body of emails, and the only template that is not HTML.
+pub(crate) const MAIL: &str = "mail.txt";
+
+const BUILT_IN: [(&str, &str); 26] = [
+    (MAIL, include_str!("../templates/mail.txt")),
     ("base.html", include_str!("../templates/base.html")),
     ("facts.html", include_str!("../templates/facts.html")),
     ("login.html", include_str!("../templates/login.html")),
@@ -150,7 +154,10 @@ pub fn environment(
     built_in: &[(&'static str, &'static str)],
 ) -> Result<Environment<'static>, WebError> {
     let mut environment = Environment::new();
-    environment.set_auto_escape_callback(|_| AutoEscape::Html);
+    environment.set_auto_escape_callback(|name| match name {
+        MAIL => AutoEscape::None,
+        _ => AutoEscape::Html,
+    });
     environment.set_formatter(|out, state, value| match value.as_str() {
         Some(text) if !value.is_safe() && matches!(state.auto_escape(), AutoEscape::Html) => {
             escape(out, text).map_err(minijinja::Error::from)
@@ -198,7 +205,7 @@ fn read_folder(folder: &Path) -> Result<Vec<(String, String)>, WebError> {
     for entry in entries {
         let entry = entry.map_err(|e| fail(format!("cannot read the folder: {e}")))?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if !name.ends_with(".html") || name.starts_with('.') {
+        if !(name.ends_with(".html") || name == MAIL) || name.starts_with('.') {
             continue;
         }
         if found.len() >= TEMPLATES_MAX {

@@ -13,9 +13,9 @@ use super::{NotSent, Notice, value};
 use castor_config::clock;
 use castor_config::{self as config, Config};
 use castor_services::factors::Factor;
-use castor_web::agent;
 use castor_web::language::{LanguageWishes, Tag};
-use castor_web::messages::Texts;
+use castor_web::pages::Mail;
+use castor_web::{Look, agent};
 
 /// The attribute in which directories have a person's languages, as browsers send them.
 const LANGUAGES: &str = "preferredLanguage";
@@ -95,7 +95,14 @@ pub(super) fn languages(config: &config::Mail, notice: &Notice) -> Vec<Tag> {
 }
 
 /// Says what happened at `when`, in milliseconds since 1970.
-pub(super) fn write(texts: &Texts, config: &Config, notice: &Notice, when: u64) -> Letter {
+pub(super) fn write(
+    look: &Look,
+    languages: &[Tag],
+    config: &Config,
+    notice: &Notice,
+    when: u64,
+) -> Letter {
+    let texts = look.messages.first_of(languages);
     let key = notice.what.key();
     let say = |key: &str, name: &str, value: &str| {
         let text = texts.get(key).map_or("", String::as_str);
@@ -106,10 +113,14 @@ pub(super) fn write(texts: &Texts, config: &Config, notice: &Notice, when: u64) 
         _ => String::new(),
     };
     let subject = say(&key, "", "");
-    let mut parts = vec![vec![
-        say("mail_first_line", "subject", &subject),
-        say(&format!("{key}_more"), "number", &left),
-    ]];
+    let mut mail = Mail {
+        opening: paragraph(vec![
+            say("mail_first_line", "subject", &subject),
+            say(&format!("{key}_more"), "number", &left),
+        ]),
+        event: key,
+        ..Mail::default()
+    };
     if notice.what != What::Test {
         let mut facts = vec![
             say("mail_account", "name", &plain(&notice.person)),
@@ -123,18 +134,19 @@ pub(super) fn write(texts: &Texts, config: &Config, notice: &Notice, when: u64) 
             let named = (!names.is_empty()).then(|| names.join(", "));
             facts.extend(named.map(|names| say("mail_browser", "browser", &names)));
         }
-        let advice = vec![say("mail_own", "", ""), say("mail_not_own", "", "")];
-        parts.extend([facts, advice, links(config, &say)]);
+        mail.facts = paragraph(facts);
+        mail.advice = paragraph(vec![say("mail_own", "", ""), say("mail_not_own", "", "")]);
+        mail.links = paragraph(links(config, &say));
     }
-    let parts = parts.into_iter().map(|mut lines| {
-        lines.retain(|line| !line.is_empty());
-        lines.join("\n")
-    });
-    let parts: Vec<String> = parts.filter(|part| !part.is_empty()).collect();
     Letter {
         subject,
-        body: format!("{}\n", parts.join("\n\n")),
+        body: look.render_mail(&mail, texts),
     }
+}
+
+fn paragraph(mut lines: Vec<String>) -> String {
+    lines.retain(|line| !line.is_empty());
+    lines.join("\n")
 }
 
 /// Where the person can do something. None of these pages lets anybody in without the password.
@@ -212,7 +224,6 @@ mod tests {
     use super::*;
     use crate::mail::Origin;
     use castor_config::value::Value as _;
-    use castor_web::messages::Messages;
 
     fn config(set: &[&str]) -> Config {
         let sources = config::Sources {
@@ -250,9 +261,9 @@ mod tests {
             "web.help.password=https://id.example.edu/password",
             "web.help.factor=tel:+4930123",
         ]);
-        let messages = Messages::load(None).unwrap();
+        let look = Look::build(&config.web, "/cas").unwrap();
         let notice = notice(What::Recovered { left: 3 }, "", &[]);
-        let letter = write(messages.first_of(&[]), &config, &notice, 0);
+        let letter = write(&look, &[], &config, &notice, 0);
         let zone = moment(0, TimeZone::system());
         let expected = format!(
             "A recovery code was used for your account.\nCodes left: 3.\n\n\
@@ -270,7 +281,8 @@ mod tests {
 
     #[test]
     fn every_event_has_its_texts_in_both_languages() {
-        let (config, messages) = (config(&[]), Messages::load(None).unwrap());
+        let config = config(&[]);
+        let look = Look::build(&config.web, "/cas").unwrap();
         let changes = Factor::OWN.map(|factor| [What::Added(factor), What::Removed(factor)]);
         let others = [
             What::Passkey,
@@ -284,8 +296,8 @@ mod tests {
         ];
         for what in changes.into_iter().flatten().chain(others) {
             let [english, german] = ["en", "de"].map(|language| {
-                let texts = messages.first_of(&[Tag::parse(language).unwrap()]);
-                write(texts, &config, &notice(what, "", &[]), 0)
+                let languages = [Tag::parse(language).unwrap()];
+                write(&look, &languages, &config, &notice(what, "", &[]), 0)
             });
             assert!(english.subject.len() > 10 && english.subject != german.subject);
             for letter in [english, german] {

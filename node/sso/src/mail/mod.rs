@@ -310,7 +310,7 @@ impl Mail {
         let config = parts.config.load();
         let look = parts.web.look();
         let languages = letter::languages(&config.mail, notice);
-        let letter = letter::write(look.messages.first_of(&languages), &config, notice, when);
+        let letter = letter::write(&look, &languages, &config, notice, when);
         let id = u128::from_be_bytes(parts.rng.bytes());
         letter.seal(&config.mail, to, id, when)
     }

@@ -8,6 +8,7 @@ mod consent;
 mod device;
 mod duo;
 mod factor;
+mod mail;
 mod passkey;
 mod password;
 mod rehearsal;
@@ -31,6 +32,7 @@ pub use duo::{DuoFailure, DuoPage, DuoRetry};
 pub use factor::{
     FactorFailure, FactorField, FactorNotice, FactorNoticePage, FactorPage, NewCodes, Part,
 };
+pub use mail::Mail;
 pub use passkey::{PasskeyFailure, PasskeyPart};
 pub use password::{ExpiringPage, NewPasswordPage, NotTaken, PasswordEnd};
 pub(super) use rehearsal::rehearse;

@@ -23,6 +23,7 @@ pub(crate) fn rehearse(look: &Look) -> Result<(), WebError> {
             accept_language: None,
         };
         rehearse_in(look, &wanted)?;
+        look.rehearse_mail(look.messages.pick(&wanted))?;
     }
     Ok(())
 }

@@ -271,3 +271,21 @@ fn the_default_language_is_for_requests_that_name_no_available_one() {
     let error = Look::build(&web, "/cas").unwrap_err().to_string();
     assert!(error.contains("messages.it.toml"), "{error}");
 }
+
+#[test]
+fn the_template_of_emails_is_plain_text_and_can_be_replaced() {
+    let dir = tempfile::tempdir().unwrap();
+    let build = |text: &str| {
+        std::fs::write(dir.path().join("mail.txt"), text).unwrap();
+        Look::build(&config(Some(dir.path())), "/cas")
+    };
+    let look = build("Hello,\n{{ opening }}\n{{ brand.title }}\n").unwrap();
+    let mail = Mail {
+        opening: "R&D's <key>".into(),
+        ..Mail::default()
+    };
+    let body = look.render_mail(&mail, look.messages.first_of(&[]));
+    assert_eq!(body, "Hello,\nR&D's <key>\nCastor\n");
+    let error = build("{{ misspelt }}").unwrap_err().to_string();
+    assert!(error.contains("mail.txt: line 1"), "{error}");
+}

@@ -1,0 +1,56 @@
+//! The body of an email, which the plain-text template `mail.txt` lays out.
+
+use minijinja::{Value, context};
+
+use crate::messages::Texts;
+use crate::templates::MAIL;
+use crate::{Look, WebError};
+
+/// The paragraphs of an email in the user's language. One that does not apply is empty.
+#[derive(Debug, Default)]
+pub struct Mail {
+    /// The key of the subject among the messages, such as `mail_codes`.
+    pub event: String,
+    /// What has happened.
+    pub opening: String,
+    /// Account, time, address and browser.
+    pub facts: String,
+    /// What the user should do.
+    pub advice: String,
+    /// Where the user can do it.
+    pub links: String,
+}
+
+impl Look {
+    /// Renders the body of an email.
+    pub fn render_mail(&self, mail: &Mail, texts: &Texts) -> String {
+        let body = self.templates.render(MAIL, &self.mail_context(mail, texts));
+        format!("{}\n", body.trim())
+    }
+
+    /// Finds a broken template when it is loaded.
+    pub(super) fn rehearse_mail(&self, texts: &Texts) -> Result<(), WebError> {
+        let sample = || "Sample".to_owned();
+        let mail = Mail {
+            event: "mail_codes".to_owned(),
+            opening: sample(),
+            facts: sample(),
+            advice: sample(),
+            links: sample(),
+        };
+        let context = self.mail_context(&mail, texts);
+        self.templates.render_chosen(MAIL, &context).map(drop)
+    }
+
+    fn mail_context(&self, mail: &Mail, texts: &Texts) -> Value {
+        context! {
+            t => texts.value(),
+            brand => context! { title => self.title.as_str() },
+            event => mail.event.as_str(),
+            opening => mail.opening.as_str(),
+            facts => mail.facts.as_str(),
+            advice => mail.advice.as_str(),
+            links => mail.links.as_str(),
+        }
+    }
+}
