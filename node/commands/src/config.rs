@@ -98,12 +98,27 @@ fn without_metadata(folder: &Path) -> Vec<String> {
     told.collect()
 }
 
+/// The services that get the default look, because the settings lack their theme.
+fn unknown_themes(checked: &preflight::Checked) -> Vec<String> {
+    let themes = checked.loaded.config.web.themes.as_ref();
+    let services = checked.services.registry().snapshot();
+    let unknown = services.iter().filter_map(|service| {
+        let (name, theme) = (&service.name, service.theme.as_ref()?);
+        let is_known = themes.is_some_and(|themes| themes.0.contains_key(theme));
+        (!is_known).then(|| format!("service {name:?}: web.themes has no theme {theme:?}"))
+    });
+    unknown.collect()
+}
+
 pub(super) fn run(args: ConfigArgs) -> Done {
     match args.command {
         ConfigCommand::Check { source } => {
             let file = source.config.display().to_string();
             let checked = checked(&source.sources(), &Clock::system(), &Rng::system())?;
             for warning in preflight::warnings(&checked.loaded) {
+                say(&format!("warning: {warning}"));
+            }
+            for warning in unknown_themes(&checked) {
                 say(&format!("warning: {warning}"));
             }
             // One application that has gone must not keep a node from being installed.

@@ -25,8 +25,8 @@ section! {
 }
 
 section! {
-    /// The text of the notice. If there is no text in the language of the page, the English one
-    /// is shown, or else any other. HTML is displayed as plain text.
+    /// The text of the notice. If there is no text in the language of the page, the one in
+    /// `web.default_language` is shown, or else any other. HTML is displayed as plain text.
     pub struct WebNoticeText("web.notice.text") {
         /// English text of the notice.
         en: Option<Note> = "", Shared;

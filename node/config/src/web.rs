@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::mail::Language;
 use super::notice::WebNotice;
 use super::schema::section;
+use super::themes::Themes;
 use super::types::{Color, Link, Period, SameSite};
 
 section! {
@@ -14,8 +15,21 @@ section! {
         title: String = "Castor", Shared;
         /// File name of an image in `web.asset_folder`, shown above the form.
         logo: Option<String> = "", Shared;
+        /// Whether the title appears beside the logo. Turn it off if the logo contains the name.
+        show_title: bool = "true", Shared;
         /// Color of buttons and links.
         primary_color: Color = "#1f4e79", Shared;
+        /// File name of an image in `web.asset_folder` that fills the background of the login pages.
+        background: Option<String> = "", Shared;
+        /// Whether pages are dark for users whose system is in dark mode.
+        dark_mode: bool = "true", Shared;
+        /// File name of the logo in dark mode. Defaults to `web.logo`.
+        dark_logo: Option<String> = "", Shared;
+        /// Color of buttons and links in dark mode. Defaults to a lighter shade of `web.primary_color`.
+        dark_color: Option<Color> = "", Shared;
+        /// [Themes](../operating/pages.md#per-service-themes) by name. The field `theme` of a service
+        /// definition selects one.
+        themes: Option<Themes> = "", Shared;
         /// [Language](../operating/pages.md#languages) of pages and emails for users who request
         /// no available language.
         default_language: Language = "en", Shared;

@@ -81,6 +81,7 @@ impl Oidc {
             Ok(registered) => registered,
             Err(refused) => return context.refuse(&refused),
         };
+        context.use_theme_of(&registered);
         if let Err(refused) = context.check_open(&sender.redirect_uri, &registered) {
             return context.refuse(&refused);
         }

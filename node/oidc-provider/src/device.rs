@@ -178,6 +178,9 @@ async fn accept_consent(context: &RequestContext<'_>, form: &Form, execution: &s
         DeviceAnswer::No
     };
     let wanted = &asked.typed.wanted;
+    if let Some(registered) = context.sso.services.client(&wanted.client) {
+        context.use_theme_of(&registered);
+    }
     let left = Duration::from_millis(wanted.until - now);
     let tickets = &context.sso.replica;
     match tickets

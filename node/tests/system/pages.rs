@@ -220,6 +220,10 @@ fn signing_in_needs_no_mouse() {
     browser.keys(TAB);
     assert_eq!(browser.focused("name"), "password");
     browser.keys(&cluster.password);
+    // The next stop is the button that shows the password.
+    browser.keys(&format!("{TAB}{ENTER}"));
+    browser.click("#password");
+    assert_eq!(browser.focused("type"), "text");
     browser.keys(ENTER);
     arrives(&browser, &cluster.app);
 }

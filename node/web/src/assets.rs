@@ -22,6 +22,7 @@ const SUBMIT: &str = include_str!("../assets/submit.js");
 const LOGOUT: &str = include_str!("../assets/logout.js");
 const WEBAUTHN: &str = include_str!("../assets/webauthn.js");
 const PASSKEY: &str = include_str!("../assets/passkey.js");
+const PASSWORD: &str = include_str!("../assets/password.js");
 const CONSOLE: &str = include_str!("../assets/console.css");
 const CONSOLE_SCRIPT: &str = include_str!("../assets/console.js");
 const LOGO: &str = include_str!("../assets/logo.svg");
@@ -60,11 +61,11 @@ impl Assets {
         let coloured = |picture: &str| picture.replace(PICTURE_ACCENT, &theme.accent());
         for (name, content) in [
             ("castor.css", STYLE.to_owned()),
-            ("theme.css", theme.css()),
             ("submit.js", SUBMIT.to_owned()),
             ("logout.js", LOGOUT.to_owned()),
             ("webauthn.js", WEBAUTHN.to_owned()),
             ("passkey.js", PASSKEY.to_owned()),
+            ("password.js", PASSWORD.to_owned()),
             ("console.css", CONSOLE.to_owned()),
             ("console.js", CONSOLE_SCRIPT.to_owned()),
             ("logo.svg", coloured(LOGO)),
@@ -115,6 +116,14 @@ impl Assets {
         };
         self.by_name.insert(name.to_owned(), asset);
         Ok(())
+    }
+
+    /// Adds a generated asset, unless the folder has one of this name. Returns its URL.
+    pub(crate) fn add_default(&mut self, name: &str, content: String) -> Result<String, WebError> {
+        if !self.by_name.contains_key(name) {
+            self.insert(name, content.into())?;
+        }
+        Ok(self.url(name).unwrap_or_default())
     }
 
     /// Finds an asset by name.

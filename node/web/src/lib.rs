@@ -2,7 +2,7 @@
 //!
 //! - [`pages`]: the content of the pages; [`templates`]: their layout; [`messages`]: their texts; [`language`]: the
 //!   choice of the language
-//! - [`assets`] and [`theme`]: style sheets and pictures
+//! - [`assets`] and [`theme`]: style sheets and pictures; [`brand`]: which of them a theme uses
 //! - [`paths`]: where the endpoints are
 //! - [`headers`]: security headers of each kind of page
 //! - [`flow`]: the state sealed into the login form; [`cookies`]: the cookies of a session;
@@ -18,6 +18,7 @@
 
 pub mod agent;
 pub mod assets;
+pub mod brand;
 pub mod client_ip;
 pub mod cookies;
 pub mod flow;
@@ -35,12 +36,14 @@ pub mod purpose;
 pub mod templates;
 pub mod theme;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
 use assets::Assets;
+use brand::Brand;
 use castor_config::cluster_settings::Changes;
 use castor_config::{self as config, Live, Unfit, files};
 use language::Tag;
@@ -66,8 +69,10 @@ pub struct Look {
     pub account_messages: Messages,
     /// Style sheets and pictures.
     pub assets: Assets,
-    /// URL of the logo.
-    pub logo: String,
+    /// The institution's name, logo and colours.
+    pub brand: Brand,
+    /// Those of each theme that a service can select.
+    themes: BTreeMap<String, Brand>,
     /// The page for people who have forgotten their password.
     forgotten: Option<String>,
     /// Templates.
@@ -81,7 +86,7 @@ impl Look {
     /// The first template, text or asset that cannot be used; the text names the file.
     pub fn build(config: &config::Web, prefix: &str) -> Result<Self, WebError> {
         let theme = Theme::from_accent(&config.primary_color.0);
-        let assets = Assets::load(config.asset_folder.as_deref(), &theme, prefix)?;
+        let mut assets = Assets::load(config.asset_folder.as_deref(), &theme, prefix)?;
         let mut messages = Messages::load(config.template_folder.as_deref())?;
         let mut account_messages = Messages::load_account(config.template_folder.as_deref())?;
         let language = &config.default_language.0;
@@ -93,12 +98,12 @@ impl Look {
         };
         // Without texts in this language, the account page stays English.
         account_messages.set_default(&default);
-        let logo_name = config.logo.as_deref().unwrap_or("logo.svg");
-        let logo = assets.url(logo_name).ok_or_else(|| {
-            WebError(format!(
-                "web.logo: there is no asset {logo_name}; put it into web.asset_folder"
-            ))
-        })?;
+        let brand = Brand::build(config, None, &config::WebTheme::default(), &mut assets)?;
+        let mut themes = BTreeMap::new();
+        for (name, own) in config.themes.iter().flat_map(|themes| &themes.0) {
+            let brand = Brand::build(config, Some(name.as_str()), own, &mut assets)?;
+            themes.insert(name.clone(), brand);
+        }
         let templates = Templates::load(config.template_folder.as_deref())?;
         let look = Self {
             title: config.title.clone(),
@@ -106,7 +111,8 @@ impl Look {
             messages,
             account_messages,
             assets,
-            logo,
+            brand,
+            themes,
             forgotten: config.help.password.as_ref().map(|link| link.0.clone()),
             templates,
         };

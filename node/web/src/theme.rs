@@ -1,4 +1,4 @@
-//! The colours of the pages, computed from one configured colour.
+//! The colours of the pages, computed from the configured colour.
 //!
 //! The configured colour is darkened for a light background and lightened for a dark one, until its contrast is at
 //! least 4.5 to 1 (WCAG AA) both as text and behind text.
@@ -124,6 +124,7 @@ impl Rgb {
 pub struct Theme {
     light: Rgb,
     dark: Rgb,
+    has_dark_mode: bool,
 }
 
 impl Theme {
@@ -133,6 +134,26 @@ impl Theme {
         Self {
             light: accent.readable_on(LIGHT_CARD, false),
             dark: accent.readable_on(DARK_CARD, true),
+            has_dark_mode: true,
+        }
+    }
+
+    /// Turns dark mode on or off. `accent` is its colour, if it has one of its own.
+    #[must_use]
+    pub fn with_dark_mode(self, has_dark_mode: bool, accent: Option<&str>) -> Self {
+        let own = accent.and_then(Rgb::parse);
+        Self {
+            dark: own.map_or(self.dark, |own| own.readable_on(DARK_CARD, true)),
+            has_dark_mode,
+            ..self
+        }
+    }
+
+    /// The value of `color-scheme`. `only` keeps browsers from darkening the page themselves.
+    pub fn color_scheme(&self) -> &'static str {
+        match self.has_dark_mode {
+            true => "light dark",
+            false => "only light",
         }
     }
 
@@ -144,11 +165,14 @@ impl Theme {
     /// The style sheet with all colours of the pages.
     pub fn css(&self) -> String {
         let mut css = String::from("/* Made from web.primary_color. */\n:root {\n");
-        css.push_str("  color-scheme: light dark;\n");
+        let _ = writeln!(css, "  color-scheme: {};", self.color_scheme());
         write_colours(&mut css, self.light, Rgb::BLACK, &LIGHT);
-        css.push_str("}\n@media (prefers-color-scheme: dark) {\n:root {\n");
-        write_colours(&mut css, self.dark, Rgb::WHITE, &DARK);
-        css.push_str("}\n}\n");
+        css.push_str("}\n");
+        if self.has_dark_mode {
+            css.push_str("@media (prefers-color-scheme: dark) {\n:root {\n");
+            write_colours(&mut css, self.dark, Rgb::WHITE, &DARK);
+            css.push_str("}\n}\n");
+        }
         css
     }
 }

@@ -503,7 +503,7 @@ const RULES: &[(&str, What)] = &[
     // Pages.
     (
         "cas.theme.*",
-        What::Dropped("see [web]: title, logo, colour, templates"),
+        What::Dropped("see [web]: title, logo, colour, themes, templates"),
     ),
     (
         "cas.view.cas2.v3-forward-compatible",

@@ -112,7 +112,7 @@ impl Look {
             now => context.sso.replica.date_now(),
             at => format!("{prefix}{}", S::ENTRY.path),
             prefix,
-            brand => context! { title => web.title.as_str(), logo => web.logo.as_str() },
+            brand => web.brand.value.clone(),
             asset => context! {
                 style => asset("castor.css"),
                 theme => asset("theme.css"),

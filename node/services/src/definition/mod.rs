@@ -120,6 +120,8 @@ pub struct RegisteredService {
     pub description: Option<String>,
     /// Picture shown on the login page: an https URL or a path below `/cas`.
     pub logo: Option<String>,
+    /// Name of the theme of its login pages, among `web.themes`.
+    pub theme: Option<String>,
     /// Link for people who want to know more.
     pub information_url: Option<String>,
     /// Link to a privacy statement.
@@ -284,6 +286,7 @@ impl RegisteredService {
             evaluation_order: fields.order(),
             description: description.clone(),
             logo: fields.text("logo"),
+            theme: fields.scalar("theme"),
             information_url: fields.web_url("informationUrl"),
             privacy_url: fields.web_url("privacyUrl"),
             response_type: response_type(fields),

@@ -32,7 +32,6 @@ pub(super) fn read(fields: &mut Fields<'_, '_>) -> Handlers {
         );
         fields.error_at("templateName", &says);
     }
-    fields.warn_if_set("theme", "has no effect: all services use the same pages");
     fields.warn_if_set(
         "locale",
         "has no effect: pages are in the language of the browser",

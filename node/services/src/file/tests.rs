@@ -148,8 +148,8 @@ fn definitions_as_institutions_write_them_are_taken() {
     let wiki = told.iter().filter(|says| says.contains("Wiki-2004.json"));
     let portal = told.iter().filter(|says| says.contains("Portal-100.json"));
     let erp = told.iter().filter(|says| says.contains("Erp-1128.json"));
-    assert_eq!((wiki.count(), portal.count(), erp.count()), (2, 0, 2));
-    assert_eq!(told.len(), 4, "{told:?}");
+    assert_eq!((wiki.count(), portal.count(), erp.count()), (1, 0, 2));
+    assert_eq!(told.len(), 3, "{told:?}");
     let registry = Registry::new(loaded.into_snapshot());
     for (url, id) in [
         ("https://portal.example.edu/login?x=1", Some(100)),

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
@@ -23,6 +23,7 @@ use castor_config::clock;
 use castor_config::types::SignInProtocol;
 use castor_ops::audit::{self, Action, Event, Reason, Why};
 use castor_ops::server::Peer;
+use castor_services::RegisteredService;
 use castor_services::access::Asking;
 use castor_web::client_ip::{self, Client, Connection};
 use castor_web::cookies::{self, Presented};
@@ -63,6 +64,8 @@ pub struct ClientInfo {
     pub program: Option<SignInProtocol>,
     /// Whether the browser sees another path than the usual one of the login page, so that its form needs a whole path.
     pub respelt: bool,
+    /// The theme of the service, once the request is known to be for one.
+    pub theme: OnceLock<String>,
 }
 
 impl ClientInfo {
@@ -97,6 +100,7 @@ impl ClientInfo {
             program: program_of(sso.prefix(), request.uri().path()),
             respelt: request.extensions().get::<Respelt>().is_some()
                 || !request.uri().path().ends_with(LOGIN),
+            theme: OnceLock::new(),
         }
     }
 }
@@ -361,9 +365,18 @@ impl RequestContext<'_> {
         messages::text(look.messages.pick(&self.languages()), key).to_owned()
     }
 
+    /// Shows every page that answers this request in the theme of a service.
+    pub fn use_theme_of(&self, service: &RegisteredService) {
+        if let Some(theme) = &service.theme {
+            self.client.theme.get_or_init(|| theme.clone());
+        }
+    }
+
     /// A page.
     pub fn page(&self, status: StatusCode, page: &Page, needs: &Needs) -> Response {
-        let html = self.sso.web.look().render(page, &self.languages());
+        let theme = self.client.theme.get().map(String::as_str);
+        let look = self.sso.web.look();
+        let html = look.render_themed(page, &self.languages(), theme);
         let mut response = Response::new(Body::from(html));
         *response.status_mut() = status;
         headers::of_page(response.headers_mut(), needs, self.client.https);

@@ -15,6 +15,7 @@ pub(crate) mod passkeys;
 mod records;
 mod refused;
 mod resets;
+mod theme;
 mod tokens;
 mod ways;
 mod without_quorum;

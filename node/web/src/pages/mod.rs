@@ -20,6 +20,7 @@ use minijinja::context;
 use minijinja::value::{Serde, Value};
 use serde::Serialize;
 
+use super::brand::Brand;
 use super::language::{LanguageWishes, Tag};
 use super::messages::{self, Texts};
 use super::paths::OIDC_DEVICE;
@@ -328,11 +329,27 @@ pub enum Page {
 impl Look {
     /// Renders a page as HTML, in the language of the request.
     pub fn render(&self, page: &Page, wanted: &LanguageWishes<'_>) -> String {
-        let (name, context) = self.context_of(page, wanted);
+        self.render_themed(page, wanted, None)
+    }
+
+    /// The same in the theme of a service. A name that `web.themes` lacks gives the institution's look.
+    pub fn render_themed(
+        &self,
+        page: &Page,
+        wanted: &LanguageWishes<'_>,
+        theme: Option<&str>,
+    ) -> String {
+        let brand = theme.and_then(|name| self.themes.get(name));
+        let (name, context) = self.context_of(page, wanted, brand.unwrap_or(&self.brand));
         self.templates.render(name, &context)
     }
 
-    fn context_of(&self, page: &Page, wanted: &LanguageWishes<'_>) -> (&'static str, Value) {
+    fn context_of(
+        &self,
+        page: &Page,
+        wanted: &LanguageWishes<'_>,
+        brand: &Brand,
+    ) -> (&'static str, Value) {
         let texts = self.messages.pick(wanted);
         // If the person chose the language, links to Castor's other pages keep it.
         let own_url = |path: &str| match wanted.locale {
@@ -340,7 +357,7 @@ impl Look {
             None => format!("{}/{path}", self.prefix),
         };
         let (name, own) = match page {
-            Page::Login(login) => login_context(login, self.forgotten.as_deref(), texts),
+            Page::Login(login) => login_context(login, self, texts),
             Page::Upstream(page) => ("upstream.html", page.context(texts)),
             Page::Warn(warn) => ("warn.html", warn_context(warn, &own_url("login"), texts)),
             Page::Consent(page) => ("consent.html", page.context(texts)),
@@ -386,22 +403,28 @@ impl Look {
                 ("error.html", own)
             }
         };
+        let shared = self.shared_context(texts, brand);
+        (name, context! { ..own, ..shared })
+    }
+
+    /// The variables that every template has.
+    fn shared_context(&self, texts: &Texts, brand: &Brand) -> Value {
         let asset = |name: &str| self.assets.url(name).unwrap_or_default();
-        let shared = context! {
+        context! {
             t => texts.value(),
-            brand => context! { title => self.title.as_str() },
+            brand => brand.value.clone(),
             asset => context! {
                 style => asset("castor.css"),
-                theme => asset("theme.css"),
+                theme => brand.style.as_str(),
                 favicon => asset("favicon.svg"),
                 submit => asset("submit.js"),
                 logout => asset("logout.js"),
                 webauthn => asset("webauthn.js"),
                 passkey => asset("passkey.js"),
-                logo => self.logo.as_str(),
+                password => asset("password.js"),
+                logo => brand.logo.as_str(),
             },
-        };
-        (name, context! { ..own, ..shared })
+        }
     }
 }
 
@@ -429,11 +452,7 @@ fn error_context(
     }
 }
 
-fn login_context(
-    login: &LoginPage,
-    forgotten: Option<&str>,
-    texts: &Texts,
-) -> (&'static str, Value) {
+fn login_context(login: &LoginPage, look: &Look, texts: &Texts) -> (&'static str, Value) {
     let name = login.service.as_ref().map_or("", |s| s.name.as_str());
     let context = context! {
         ways => upstream::ways(&login.ways, texts),
@@ -443,10 +462,10 @@ fn login_context(
         action => login.action.as_str(),
         service => Value::from(Serde(login.service.as_ref())),
         continue_text => emphasised(texts, "login_continue", name),
-        notice => notice(&login.notice, texts),
+        notice => notice(&login.notice, [texts, look.messages.first_of(&[])]),
         failure => login.failure.map(|failure| failure.text(texts)),
         help => login.help.as_deref(),
-        forgotten,
+        forgotten => look.forgotten.as_deref(),
         failure_marks_fields => login.failure.is_some_and(Failure::marks_fields),
         username => login.username.as_str(),
         renew => login.renew,
@@ -461,10 +480,12 @@ fn login_context(
     }
 }
 
-/// The notice in the language of the page, or else its first version.
-fn notice(versions: &[(String, String)], texts: &Texts) -> Option<Value> {
-    let language = Tag::parse(messages::text(texts, "lang"));
-    let own = std::iter::successors(language, Tag::wider).find_map(|tag| {
+/// The notice in the first of these languages that it has, or else its first version.
+fn notice(versions: &[(String, String)], languages: [&Texts; 2]) -> Option<Value> {
+    let mut tags = languages.into_iter().flat_map(|texts| {
+        std::iter::successors(Tag::parse(messages::text(texts, "lang")), Tag::wider)
+    });
+    let own = tags.find_map(|tag| {
         let mut versions = versions.iter();
         versions.find(|(own, _)| own.eq_ignore_ascii_case(tag.as_str()))
     });

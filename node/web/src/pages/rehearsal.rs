@@ -25,12 +25,18 @@ pub(crate) fn rehearse(look: &Look) -> Result<(), WebError> {
         rehearse_in(look, &wanted)?;
         look.rehearse_mail(look.messages.pick(&wanted))?;
     }
+    // A template may have a branch for one theme.
+    let login = Page::Login(Box::new(full_login()));
+    for brand in look.themes.values() {
+        let (name, context) = look.context_of(&login, &LanguageWishes::default(), brand);
+        look.templates.render_chosen(name, &context)?;
+    }
     Ok(())
 }
 
 fn rehearse_in(look: &Look, wanted: &LanguageWishes<'_>) -> Result<(), WebError> {
     let render = |page: &Page| {
-        let (name, context) = look.context_of(page, wanted);
+        let (name, context) = look.context_of(page, wanted, &look.brand);
         look.templates.render_chosen(name, &context)
     };
     let login = render(&Page::Login(Box::new(full_login())))?;

@@ -108,7 +108,10 @@ fn labels_belong_to_their_inputs_and_errors_are_announced() {
         assert!(html.contains(part), "{part}\n{html}");
     }
     assert_eq!(html.matches("<h1>").count(), 1);
-    assert!(!html.contains("<script") && !html.contains(" style="));
+    assert_eq!(html.matches("<script").count(), 1);
+    assert!(html.contains("<script src=\"/cas/assets/password.js?v=") && !html.contains(" style="));
+    // The script adds the button that shows the password.
+    assert_eq!(html.matches("<button").count(), 1);
     assert!(!login(LoginPage::default()).contains("role=\"alert\""));
 }
 
@@ -125,7 +128,7 @@ fn whatever_people_send_is_escaped() {
         }),
         ..LoginPage::default()
     });
-    assert!(!html.contains("<script"), "{html}");
+    assert_eq!(html.matches("<script").count(), 1, "only our own: {html}");
     let post = look().render(
         &Page::Post {
             action: evil.into(),
@@ -266,6 +269,11 @@ fn the_default_language_is_for_requests_that_name_no_available_one() {
     assert!(page_in("it", &look, &page).contains("<html lang=\"fr\""));
     assert!(page_in("en", &look, &page).contains("<html lang=\"en\""));
     assert_eq!(look.account_messages.first_of(&[])["lang"], "fr");
+    let login = LoginPage {
+        notice: vec![("de".into(), "Zu".into()), ("fr".into(), "Fermé".into())],
+        ..LoginPage::default()
+    };
+    assert!(page_in("es", &look, &Page::Login(Box::new(login))).contains(">Fermé<"));
 
     web.default_language.0 = "it".into();
     let error = Look::build(&web, "/cas").unwrap_err().to_string();

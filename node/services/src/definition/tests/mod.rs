@@ -142,7 +142,6 @@ fn empty_policies_of_an_export_change_nothing() {
 fn what_has_no_effect_is_told() {
     for (extra, key) in [
         ("\"favouriteColour\": \"green\"", "favouriteColour"),
-        ("\"theme\": \"dark\"", "theme"),
         ("\"locale\": \"de\"", "locale"),
         (
             "\"multifactorPolicy\": {\"failureMode\": \"PHANTOM\"}",

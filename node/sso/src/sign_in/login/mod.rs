@@ -123,6 +123,8 @@ impl RequestContext<'_> {
             });
         };
         let mut target = found?;
+        // Every step of a login passes here, so the theme needs no cookie.
+        self.use_theme_of(&target.registered);
         if let Some(id) = &self.client.authn_method {
             let requested = self.requested(id);
             Arc::make_mut(&mut target.registered).factors.requested = requested;
@@ -348,7 +350,7 @@ impl RequestContext<'_> {
         let needs = Needs {
             leads_anywhere: asked.target.is_some(),
             picture,
-            script: page.passkey.is_some(),
+            script: page.passkey.is_some() || !page.without_password,
             fetched: page
                 .ways
                 .iter()

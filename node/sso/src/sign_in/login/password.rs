@@ -47,6 +47,7 @@ impl RequestContext<'_> {
         };
         let needs = Needs {
             leads_anywhere: asked.target.is_some(),
+            script: true,
             ..Needs::default()
         };
         let status = if state.is_some() || not_taken.is_some() {
