@@ -89,8 +89,25 @@ impl Source<'_> {
     }
 }
 
-/// Checks the users of a database as long as the node runs.
-pub(super) async fn follow_database(
+/// Checks the users of each database as long as the node runs.
+pub(super) fn follow_databases(
+    databases: &[Arc<SqlAuthenticator>],
+    admin: &Admin,
+    handle: &Handle,
+    troubles: &Troubles,
+) -> Vec<JoinHandle<()>> {
+    let follow = |one: &Arc<SqlAuthenticator>| {
+        follow_database(
+            Arc::clone(one),
+            admin.clone(),
+            handle.clone(),
+            troubles.clone(),
+        )
+    };
+    databases.iter().map(follow).map(tokio::spawn).collect()
+}
+
+async fn follow_database(
     database: Arc<SqlAuthenticator>,
     admin: Admin,
     handle: Handle,

@@ -67,18 +67,8 @@ impl Assembly {
         let (handle, operators) = (&shared.handle, &routers.operators);
         let changes = shared.people.directories.changes();
         let troubles = directories::Troubles::new(&shared.metrics.degraded);
-        let of_databases: Vec<_> = checked
-            .databases
-            .iter()
-            .map(|one| {
-                tokio::spawn(absent::follow_database(
-                    Arc::clone(one),
-                    operators.clone(),
-                    handle.clone(),
-                    troubles.clone(),
-                ))
-            })
-            .collect();
+        let of_databases =
+            absent::follow_databases(&checked.databases, operators, handle, &troubles);
         let absent = absent::follow_all(changes, operators.clone(), handle.clone(), troubles);
         let leavers = leavers::follow(
             &checked.users,

@@ -160,8 +160,7 @@ impl Shared {
             recorder: recorder.transpose()?,
             keys: keys.map_err(AppError::metrics)?,
             snapshots: Snapshots::new(&live.load(), handle.clone(), rng.clone()),
-            people: People::new(checked, &outbound, registry)
-                .map_err(|says| AppError::Configuration(vec![says]))?,
+            people: People::new(checked, &outbound, registry)?,
             upstreams: upstreams.map_err(AppError::metrics)?,
             doctor: doctor(&live, questions.as_ref(), checked, (&handle, &metrics)),
             live,

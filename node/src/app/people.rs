@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use prometheus::Registry;
 use prometheus::core::Collector;
 
+use super::AppError;
 use super::reloads::fingerprint;
 use castor_authn::attributes::Source;
 use castor_authn::file::FileAuthenticator;
@@ -79,7 +80,7 @@ impl People {
         checked: &Checked,
         outbound: &Outbound,
         metrics: &Registry,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, AppError> {
         let authn = &checked.loaded.config.authn;
         let rest = authn
             .rest
@@ -100,7 +101,9 @@ impl People {
         });
         let people = Self {
             databases: checked.databases.clone(),
-            rest: rest.transpose()?,
+            rest: rest
+                .transpose()
+                .map_err(|says| AppError::Configuration(vec![says]))?,
             handlers: Vec::new().into(),
             directories: checked.directories.clone().into(),
             sources: checked.sources.clone().into(),
