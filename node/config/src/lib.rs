@@ -20,6 +20,7 @@ mod duo;
 mod factors;
 pub mod federation;
 pub mod files;
+mod hook;
 mod http;
 mod ldap;
 pub mod lists;
@@ -70,6 +71,7 @@ pub use console::{Console, Operator};
 pub use duo::{DuoHost, FactorsDuo};
 pub use factors::Factors;
 pub use federation::Federation;
+pub use hook::Hook;
 pub use http::{Http, HttpTls};
 pub use ldap::{Directories, Directory, Groups, Scope};
 pub use live::Live;
@@ -127,6 +129,8 @@ section! {
         factors: Factors,
         /// Passwordless login.
         passkeys: Passkeys,
+        /// The login hook.
+        hook: Hook,
         /// The service registry.
         services: Services,
         /// Logout and single logout.
@@ -237,6 +241,7 @@ impl Config {
         self.mail.check(reader);
         self.oidc.check(reader);
         self.passkeys.check(reader, self);
+        self.hook.check(reader, self);
         self.web.notice.check(reader);
         let public_url = self.http.public_url.as_ref();
         if public_url.is_none() && !self.authn.upstream.0.is_empty() {

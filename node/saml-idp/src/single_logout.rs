@@ -187,6 +187,7 @@ impl Saml {
             set_cookie(&mut response, context.sso.cookies().remove());
         }
         set_cookie(&mut response, context.forget_attempts());
+        set_cookie(&mut response, context.forget_interrupts());
         response
     }
 

@@ -6,6 +6,8 @@
 //! Marks whose name begins with `castor:` have their data in the name, and no values. Release 0.1 does not know them, but it
 //! never releases an attribute without values.
 
+use std::borrow::Cow;
+
 use castor_config::FactorsDuo;
 use castor_config::upstream::HANDLER;
 use castor_proto::ids::WallMs;
@@ -41,6 +43,12 @@ const FACTOR_TIME: &str = "castor:factor-time=";
 const PROXY_SERVICE: &str = "castor:proxy-service=";
 /// Followed by `CAUSE:RESULTS:ATTRIBUTE`.
 const UNKNOWN: &str = "castor:unknown=";
+/// The login hook has allowed what follows, a [`HookScope`].
+const HOOK_PASSED: &str = "castor:hook=";
+/// The same, if it requires a second factor for that.
+const HOOK_MFA: &str = "castor:hook-mfa=";
+/// Followed by the name of an attribute that came from the login hook.
+const HOOK_ATTRIBUTE: &str = "castor:hook-attribute=";
 /// Among the aliases: the key of the first session of a browser, in the sessions that have replaced it.
 const FAMILY: &str = "castor:family=";
 
@@ -76,6 +84,15 @@ pub enum FactorProof {
         /// The date at which the code ends.
         until: WallMs,
     },
+}
+
+/// What a verdict of the login hook is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HookScope {
+    /// The whole session.
+    Login,
+    /// The service with this id.
+    Service(i64),
 }
 
 /// What a session keeps of a login at an IdP.
@@ -196,6 +213,20 @@ pub fn authenticated_at(session: &Tgt) -> Option<WallMs> {
 pub fn is_same_user(one: &Principal, other: &Principal) -> bool {
     let other_id = Authentication::of(other).account_id();
     one.id == other.id && other_id.is_none_or(|id| !Authentication::of(one).is_other_account(id))
+}
+
+/// A user without the attributes of the login hook, which grant no role and waive no factor.
+pub fn without_hook_attributes(user: &Principal) -> Cow<'_, Principal> {
+    let (added, mut own) = (
+        Authentication::of(user).hook_attributes(),
+        Cow::Borrowed(user),
+    );
+    if !added.is_empty() {
+        own.to_mut()
+            .attributes
+            .retain(|(name, _)| !is_about(name, &added));
+    }
+    own
 }
 
 /// Reads the marks of a user.
@@ -342,6 +373,39 @@ impl<'a> Authentication<'a> {
             .iter()
             .filter_map(|(name, _)| Unknown::parse(name))
             .any(|unknown| unknown.cause == UnknownCause::SourceDown)
+    }
+
+    /// The attributes of which values may be missing, as in [`Unknown::attribute`].
+    pub fn unknown_attributes(self) -> impl Iterator<Item = &'a str> {
+        let all = self.0.iter().filter_map(|(name, _)| Unknown::parse(name));
+        all.map(|unknown| unknown.attribute)
+    }
+
+    /// Whether the login hook has allowed this.
+    pub fn has_passed_hook(self, scope: HookScope) -> bool {
+        self.hook_scopes(HOOK_PASSED).any(|one| one == scope)
+    }
+
+    /// Whether the login hook requires a second factor for the whole session, or for this service.
+    pub fn needs_factor_by_hook(self, service: Option<i64>) -> bool {
+        self.hook_scopes(HOOK_MFA)
+            .any(|one| one == HookScope::Login || Some(one) == service.map(HookScope::Service))
+    }
+
+    fn hook_scopes(self, mark: &'static str) -> impl Iterator<Item = HookScope> + 'a {
+        let all = self
+            .0
+            .iter()
+            .filter_map(move |(name, _)| name.strip_prefix(mark));
+        all.map(|id| id.parse().map_or(HookScope::Login, HookScope::Service))
+    }
+
+    fn hook_attributes(self) -> Vec<String> {
+        let all = self
+            .0
+            .iter()
+            .filter_map(|(name, _)| name.strip_prefix(HOOK_ATTRIBUTE));
+        all.map(str::to_owned).collect()
     }
 
     /// In a proxy-granting ticket: the id of the service that holds it.
@@ -529,6 +593,38 @@ impl<'a> AuthenticationMut<'a> {
         ));
     }
 
+    /// Records that the login hook has allowed something.
+    pub fn set_hook_passed(&mut self, scope: HookScope, requires_mfa: bool) {
+        let id = match scope {
+            HookScope::Login => String::new(),
+            HookScope::Service(id) => id.to_string(),
+        };
+        for mark in std::iter::once(HOOK_PASSED).chain(requires_mfa.then_some(HOOK_MFA)) {
+            let name = format!("{mark}{id}");
+            if attributes::get(self.0, &name).is_none() {
+                self.0.push((name, Vec::new()));
+            }
+        }
+    }
+
+    /// Adds an attribute of the login hook; without `values` it is unknown. The hook cannot change what the login or a source
+    /// says, or would say if it answered.
+    pub fn add_hook_attribute(&mut self, name: &str, values: Option<&[String]>) {
+        let is_taken = is_mark(name)
+            || UPSTREAM_FACTS
+                .iter()
+                .any(|fact| fact.eq_ignore_ascii_case(name))
+            || attributes::get(self.0, name).is_some()
+            || Authentication(self.0).unknown(name).is_some();
+        match values {
+            _ if is_taken => return,
+            Some([]) => return,
+            Some(values) => self.set(name, values.to_vec()),
+            None => self.add_unknown(Unknown::new(name, UnknownCause::SourceDown)),
+        }
+        self.0.push((format!("{HOOK_ATTRIBUTE}{name}"), Vec::new()));
+    }
+
     /// Records which service holds a proxy-granting ticket.
     pub fn set_proxy_service(&mut self, service: i64) {
         self.set_data(PROXY_SERVICE, service);
@@ -555,7 +651,8 @@ impl<'a> AuthenticationMut<'a> {
 
     /// Takes over the login of `before`, for attributes that were read from the sources again.
     pub fn inherit(&mut self, before: Authentication<'_>) {
-        let added = before.upstream().unwrap_or_default().added;
+        let mut added = before.upstream().unwrap_or_default().added;
+        added.extend(before.hook_attributes());
         let is_of_login = |name: &str| is_mark(name) && !name.starts_with(UNKNOWN);
         // `sub` is made from the id, and must not change within a grant.
         if before.data(ACCOUNT_ID).is_some() {

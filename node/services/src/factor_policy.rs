@@ -6,7 +6,7 @@ use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
 
 use super::attributes;
-use super::authentication::{Authentication, FactorProof};
+use super::authentication::{Authentication, FactorProof, without_hook_attributes};
 use super::duo::DuoPolicy;
 use super::factors::Factor;
 use super::pattern::Pattern;
@@ -205,8 +205,11 @@ impl FactorPolicy {
             why,
         };
         let is_let_off = |bypass: &Trigger| {
-            bypass.selects(principal).is_certain()
-                || (self.bypass_if_missing && bypass.is_missing(principal))
+            let holds = |user: &Principal| {
+                bypass.selects(user).is_certain()
+                    || (self.bypass_if_missing && bypass.is_missing(user))
+            };
+            holds(principal) && holds(&without_hook_attributes(principal))
         };
         if self.bypassed {
             return nobody(Why::Bypass);

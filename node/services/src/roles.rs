@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use castor_config::{Config, Operator};
 use castor_proto::ticket::Principal;
 
-use super::authentication::{Authentication, AuthenticationMut};
+use super::authentication::{Authentication, AuthenticationMut, without_hook_attributes};
 use super::rules::{Condition, Truth, is_listed};
 
 /// Which lists of `[console]` have a user.
@@ -20,9 +20,10 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// The roles of a user. Attributes from an IdP count only with `grants_rights`.
+    /// The roles of a user. Attributes from an IdP count only with `grants_rights`, and those of the login hook never.
     pub fn of(user: &Principal, config: &Config) -> Self {
-        let user = trusted_part(user, config);
+        let own = without_hook_attributes(user);
+        let user = trusted_part(&own, config);
         let is_in = |list: &[Operator]| {
             user.as_ref()
                 .map_or(Truth::False, |user| is_listed(list, user))

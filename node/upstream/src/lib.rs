@@ -11,6 +11,7 @@
 //! | `identity` | the rules for who somebody is |
 //! | `calls`, `fetched` | asks a provider, and keeps what it publishes |
 //! | `rest` | a REST service that checks passwords |
+//! | `hook` | the protocol of the login hook |
 //! | `starts` | limits the sign-ins that begin and never end |
 
 mod calls;
@@ -19,6 +20,7 @@ mod exchange;
 mod fetched;
 mod github;
 mod header;
+pub mod hook;
 mod identity;
 mod oidc;
 mod provider;

@@ -34,6 +34,7 @@ const BUILT_IN: [(&str, &str); 26] = [
     ("device.html", include_str!("../templates/device.html")),
     ("sign_out.html", include_str!("../templates/sign_out.html")),
     ("duo.html", include_str!("../templates/duo.html")),
+    ("hook.html", include_str!("../templates/hook.html")),
     ("factor.html", include_str!("../templates/factor.html")),
     (
         "factor_notice.html",

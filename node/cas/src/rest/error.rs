@@ -8,7 +8,7 @@ use super::{FORM, JSON, TEXT, respond};
 use castor_cluster::tickets::TicketError;
 use castor_services::factors::Factor;
 use castor_services::service_url::ServiceUrlError;
-use castor_sso::gate::{Denial, ProgramLoginError};
+use castor_sso::gate::{Denial, HookStop, ProgramLoginError};
 use castor_sso::sign_in::request::{RequestContext, set_retry_after};
 use castor_web::form::FormError;
 use castor_web::pages::ErrorKind;
@@ -104,7 +104,10 @@ fn deny(context: &RequestContext<'_>, denial: &Denial) -> Response {
             StatusCode::FORBIDDEN,
             "the user has reached the session limit",
         ),
-        Denial::Cluster(_) | Denial::SourceDown => return unavailable(context),
+        Denial::Cluster(_) | Denial::SourceDown | Denial::Hook(HookStop::Failed(_)) => {
+            return unavailable(context);
+        }
+        Denial::Hook(HookStop::Factor) => (StatusCode::FORBIDDEN, describe_missing(&Factor::ALL)),
         Denial::LoginRequired => (StatusCode::BAD_REQUEST, NEEDS_PASSWORD),
         Denial::OtherUser => (StatusCode::FORBIDDEN, "the session belongs to another user"),
         Denial::ServiceClosed => (StatusCode::FORBIDDEN, NOT_AUTHORIZED),

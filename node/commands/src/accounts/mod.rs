@@ -4,6 +4,7 @@
 //! The password is read from standard input and goes only to the handlers; it is never written anywhere. [`upstream`] tries
 //! another provider instead.
 
+mod hook;
 mod upstream;
 
 use std::fmt::Write as _;
@@ -32,6 +33,7 @@ use castor_authn::{Authenticator, Credential, Notice, Verdict};
 use castor_config::clock::{Clock, Rng};
 use castor_config::{self as config, Config, Live};
 use castor_ops::outbound::{Outbound, OutboundMetrics, Trust};
+use castor_services::authentication::is_mark;
 use castor_services::service_url::ServiceUrl;
 use castor_services::trial::{Found, TrialPerson};
 use castor_upstream::rest::RestAuthenticator;
@@ -123,6 +125,7 @@ struct Report {
     unusable: Vec<String>,
     person: Option<(Principal, &'static str)>,
     application: Option<(String, Found)>,
+    hook: hook::HookReport,
 }
 
 pub(super) fn run(args: &AccountsArgs) -> Done {
@@ -160,6 +163,17 @@ pub(super) fn run(args: &AccountsArgs) -> Done {
     report.unusable = unusable;
     report.application =
         at_application(args, config, url.as_ref(), (typed, report.person.clone()))?;
+    if config.hook.url.is_some() && report.person.is_some() {
+        runtime.block_on(call_hook(args, config, &mut report))?;
+        // The rules of the service see the attributes of the hook.
+        report.application =
+            at_application(args, config, url.as_ref(), (typed, report.person.clone()))?;
+    }
+    if let Some((person, _)) = &mut report.person {
+        person
+            .attributes
+            .retain(|(name, values)| !(values.is_empty() && is_mark(name)));
+    }
     if args.json {
         print_json(&report.as_json())?;
     } else {
@@ -168,6 +182,33 @@ pub(super) fn run(args: &AccountsArgs) -> Done {
     report.refusal(typed).map_or(Ok(()), |says| {
         Err(anyhow::anyhow!("{}", harmless(&says)).into())
     })
+}
+
+async fn call_hook(args: &TestArgs, config: &Config, report: &mut Report) -> Result<(), Failure> {
+    let outbound = open_outbound(config).map_err(Failure::Usage)?;
+    let found = report
+        .application
+        .as_ref()
+        .and_then(|(_, found)| found.definition.as_ref().ok());
+    if let Some((person, handler)) = &mut report.person {
+        let trial = hook::Trial {
+            config,
+            outbound: &outbound,
+            handler,
+            service_url: args.service.as_deref(),
+            service: found.map(|service| &**service),
+            address: args.address,
+        };
+        report.hook = trial.run(person).await;
+    }
+    Ok(())
+}
+
+fn open_outbound(config: &Config) -> Result<Outbound, String> {
+    let trust = Trust::from_settings(&config.outbound).map_err(|error| error.to_string())?;
+    let metrics = OutboundMetrics::register(&prometheus::Registry::new())
+        .map_err(|error| error.to_string())?;
+    Ok(Outbound::new(Live::new(config.clone()), trust, metrics))
 }
 
 /// What the application of `--service` makes of a person, with their handler if one knows them. `url` is `None` with `--saml`.
@@ -228,15 +269,12 @@ fn open_others(
         .0
         .iter()
         .map(|one| SqlAuthenticator::open(one, Arc::clone(&pool)));
-    let rest = config.authn.rest.url.iter().map(|url| {
-        let trust = Trust::from_settings(&config.outbound).map_err(|error| error.to_string())?;
-        let metrics = OutboundMetrics::register(&prometheus::Registry::new())
-            .map_err(|error| error.to_string())?;
-        RestAuthenticator::new(
-            url,
-            Outbound::new(Live::new(config.clone()), trust, metrics),
-        )
-    });
+    let rest = config
+        .authn
+        .rest
+        .url
+        .iter()
+        .map(|url| RestAuthenticator::new(url, open_outbound(config)?));
     Ok((usable(databases, unusable), usable(rest, unusable).pop()))
 }
 
@@ -467,6 +505,7 @@ impl Report {
                 "{name} cannot log in while an attribute source does not answer; set optional = \
                  true to allow it"
             )),
+            _ if self.hook.is_refused => Some(format!("{name} is refused by the login hook")),
             (Some(_), Some((_, found))) => find::refusal(found),
             (Some(_), None) => None,
         }
@@ -495,6 +534,7 @@ impl Report {
             "handlers": handlers.collect::<Vec<_>>(),
             "sources": sources.collect::<Vec<_>>(),
             "unusable": self.unusable,
+            "hook": self.hook.outcomes,
             "person": person,
             "application": self.application.as_ref().map(|(url, found)| find::as_json(url, found)),
         })
@@ -513,6 +553,9 @@ impl Report {
         }
         for (source, outcome) in &self.sources {
             let _ = writeln!(out, "{source}: {}", harmless(outcome));
+        }
+        for outcome in &self.hook.outcomes {
+            let _ = writeln!(out, "hook, {}", harmless(outcome));
         }
         if let Some((person, _)) = &self.person {
             let _ = writeln!(out, "\nuser name: {}", harmless(&person.id));

@@ -533,7 +533,9 @@ const RULES: &[(&str, What)] = &[
     ),
     (
         "cas.interrupt.*",
-        What::Missing("Castor has no interrupt notifications"),
+        What::Missing(
+            "there is no interrupt module; move the logic behind the login hook (hook.url)",
+        ),
     ),
     (
         "cas.view.default-redirect-url",

@@ -195,6 +195,15 @@ reasons! {
     UnknownAttribute = "unknown_attribute":
         "An access rule needs an attribute whose values were not all available at login. Ask the \
          user to log in again. If that does not help, see the cause in the details.",
+    HookDenied = "hook_denied":
+        "The login hook has denied access. The details have its text. An administrator can call the \
+         hook with `castor accounts test NAME --service URL`.",
+    HookInterrupt = "hook_interrupt":
+        "The login hook has shown a message, terms or another page, and the login waits for the \
+         user. A client without a browser is refused; the user should log in with a browser first.",
+    HookFailed = "hook_failed":
+        "The login hook did not respond in time, or its response was invalid. An administrator \
+         should check the endpoint in `hook.url`. The details have the cause.",
     NoUserName = "no_user_name":
         "The user has no value for the attribute that the service uses as the user name. Add the \
          value to the account.",

@@ -70,6 +70,8 @@ pub enum Purpose {
     Duo,
     /// A REST service checks a password.
     Password,
+    /// The login hook is called.
+    Hook,
 }
 
 impl Purpose {
@@ -81,6 +83,7 @@ impl Purpose {
             Self::Upstream => "upstream",
             Self::Duo => "duo",
             Self::Password => "password",
+            Self::Hook => "hook",
         }
     }
 }
@@ -166,6 +169,8 @@ struct Shared {
     slots: Slots,
     /// For calls that a login waits for, so that a burst of logouts does not delay them.
     login_slots: Slots,
+    /// A hook that hangs must not delay other calls.
+    hook_slots: Slots,
     metrics: OutboundMetrics,
 }
 
@@ -176,6 +181,7 @@ impl Outbound {
             shared: Arc::new(Shared {
                 slots: Slots::new(),
                 login_slots: Slots::new(),
+                hook_slots: Slots::new(),
                 config,
                 trust: ArcSwap::from_pointee(trust),
                 resolver: Resolver::new(),
@@ -268,7 +274,11 @@ impl Shared {
         if !call.target.tls && !call.plain {
             return Err(CallError::Plain);
         }
-        let limit = patience.map_or(config.timeout.0, |patience| patience.pause);
+        let usual = match call.purpose {
+            Purpose::Hook => self.config.load().hook.timeout.0,
+            _ => config.timeout.0,
+        };
+        let limit = patience.map_or(usual, |patience| patience.pause);
         let began = clock::timer_now();
         let (most, per_host) = (config.max_concurrent, config.max_per_host);
         let (slots, most, per_host) = match call.purpose {
@@ -277,6 +287,7 @@ impl Shared {
                 most.max(LOGINS_MIN),
                 per_host.max(LOGINS_MIN / 2),
             ),
+            Purpose::Hook => (&self.hook_slots, LOGINS_MIN / 2, LOGINS_MIN / 2),
             Purpose::Logout | Purpose::ProxyCallback | Purpose::Metadata => {
                 (&self.slots, most, per_host)
             }

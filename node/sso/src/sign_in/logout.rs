@@ -105,6 +105,7 @@ impl RequestContext<'_> {
             set_cookie(&mut response, cookies.remove_warn());
         }
         set_cookie(&mut response, self.forget_attempts());
+        set_cookie(&mut response, self.forget_interrupts());
         response
     }
 

@@ -178,6 +178,7 @@ impl Sso {
             POSTED_LOGOUT,
             OFFLINE_ACCESS,
             gate::KNOWN_AS,
+            gate::HOOK_KNOWN_AS,
             consents::KNOWN_AS,
             consents::TELLS,
             login::upstream::KNOWN_AS,

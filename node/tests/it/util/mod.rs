@@ -5,6 +5,7 @@ pub(crate) mod browser;
 pub(crate) mod callback;
 pub(crate) mod cluster;
 pub(crate) mod duo;
+pub(crate) mod hook;
 pub(crate) mod log;
 pub(crate) mod mail_server;
 pub(crate) mod operators;

@@ -9,6 +9,7 @@ mod device;
 mod duo;
 mod factor;
 mod mail;
+mod hook;
 mod passkey;
 mod password;
 mod rehearsal;
@@ -34,6 +35,7 @@ pub use factor::{
     FactorFailure, FactorField, FactorNotice, FactorNoticePage, FactorPage, NewCodes, Part,
 };
 pub use mail::Mail;
+pub use hook::{HookPage, InterruptForm};
 pub use passkey::{PasskeyFailure, PasskeyPart};
 pub use password::{ExpiringPage, NewPasswordPage, NotTaken, PasswordEnd};
 pub(super) use rehearsal::rehearse;
@@ -288,6 +290,8 @@ pub enum Page {
     Factor(Box<FactorPage>),
     /// Leads to Duo, or says why it cannot.
     Duo(Box<DuoPage>),
+    /// An interrupt, a denial or a failure of the login hook.
+    Hook(Box<HookPage>),
     /// Says something about the second factor.
     FactorNotice(Box<FactorNoticePage>),
     /// Lets a device in that shows a code.
@@ -366,6 +370,7 @@ impl Look {
             Page::NewPassword(page) => ("new_password.html", page.context(texts)),
             Page::Factor(page) => ("factor.html", page.context(texts)),
             Page::Duo(page) => ("duo.html", page.context(texts)),
+            Page::Hook(page) => ("hook.html", page.context(&own_url("logout"), texts)),
             Page::FactorNotice(page) => {
                 let context = page.context(texts, &own_url("account"));
                 ("factor_notice.html", context)

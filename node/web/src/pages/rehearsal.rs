@@ -136,6 +136,7 @@ pub(super) fn plain_pages() -> Vec<Page> {
         },
     ];
     pages.extend(super::DuoPage::samples().map(|page| Page::Duo(Box::new(page))));
+    pages.extend(super::HookPage::samples().map(|page| Page::Hook(Box::new(page))));
     pages.extend(device::samples().map(|page| Page::Device(Box::new(page))));
     pages.extend(super::upstream::samples());
     pages.extend([false, true].map(super::passkey::sample));

@@ -7,6 +7,7 @@ use castor_proto::ids::WallMs;
 use castor_proto::ticket::{Principal, TicketKey};
 
 use super::Denial;
+use super::hook::has_missed_hook;
 use super::mfa::expire_factors;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
@@ -82,6 +83,9 @@ pub(super) fn authorize<'a>(
         check_access(context, &service, user, &session.tgt.handler)
     };
     match purpose {
+        Purpose::User if has_missed_hook(context, &session.tgt.principal) => {
+            return Err(Denial::LoginRequired);
+        }
         Purpose::User => {
             expire_factors(context, &mut session, now);
             check(
@@ -138,13 +142,14 @@ pub(in crate::sign_in) fn accepts_session(
     service: &RegisteredService,
 ) -> bool {
     let tickets = &context.sso.tickets;
-    service.takes_session(&SessionFacts {
-        principal: &session.tgt.principal,
-        authenticated_at: authenticated_at(&session.tgt).unwrap_or(0),
-        last_used: match service.participation {
-            Participation::Always => session.last_used,
-            _ => tickets.last_ticket(session),
-        },
-        now: tickets.now(),
-    })
+    !has_missed_hook(context, &session.tgt.principal)
+        && service.takes_session(&SessionFacts {
+            principal: &session.tgt.principal,
+            authenticated_at: authenticated_at(&session.tgt).unwrap_or(0),
+            last_used: match service.participation {
+                Participation::Always => session.last_used,
+                _ => tickets.last_ticket(session),
+            },
+            now: tickets.now(),
+        })
 }

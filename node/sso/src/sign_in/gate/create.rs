@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::account::{OPTIONAL_CHECK, check_account};
 use super::authorize::check_access;
 use super::mfa::factor_time;
-use super::{Denial, Destination};
+use super::{Denial, Destination, next_hook_event};
 use crate::sign_in::request::RequestContext;
 use crate::slo::{Reason, SessionEnd, Slo};
 use castor_cluster::tickets::{Earlier, Look, Session, SessionStart, TicketError, Tickets};
@@ -204,7 +204,10 @@ async fn create_within_limit(
     if !tickets.has_room_for(&new.principal.id, replaces) {
         return Err(TicketError::TooMany);
     }
-    let at = at.filter(|at| check_access(context, at.service, &new.principal, new.handler).is_ok());
+    let at = at.filter(|at| {
+        next_hook_event(context, &new.principal, Some(at.service)).is_none()
+            && check_access(context, at.service, &new.principal, new.handler).is_ok()
+    });
     let left = bypass_code_left(context, &new.principal)
         .map(|left| u32::try_from(left / 1000).unwrap_or(u32::MAX).max(1));
     let start = SessionStart {

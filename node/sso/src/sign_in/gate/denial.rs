@@ -1,11 +1,15 @@
 //! Why the gate refuses.
 
+use super::HookStop;
 use crate::sign_in::credentials::reason_of;
 use castor_authn::Rejection;
 use castor_cluster::tickets::{Refusal, TicketError};
 use castor_ops::audit::{Reason, Why};
 use castor_services::authentication::UnknownCause;
 use castor_services::factors::Factor;
+
+/// Most characters of the hook's text that a refusal keeps.
+const QUOTE_CHARS_MAX: usize = 200;
 
 /// A refusal of the gate. The text is for the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -60,6 +64,9 @@ pub enum Denial {
     /// The user has taken the consent back.
     #[error("the user has revoked consent")]
     ConsentRevoked,
+    /// The login hook does not let the user go on.
+    #[error(transparent)]
+    Hook(#[from] HookStop),
     /// The session has ended, or the cluster cannot do it now.
     #[error(transparent)]
     Cluster(#[from] TicketError),
@@ -75,7 +82,9 @@ impl Denial {
     pub fn is_temporary(&self) -> bool {
         matches!(
             self,
-            Self::SourceDown | Self::Cluster(TicketError::NotNow | TicketError::Full)
+            Self::SourceDown
+                | Self::Hook(HookStop::Failed(_))
+                | Self::Cluster(TicketError::NotNow | TicketError::Full)
         )
     }
 
@@ -87,7 +96,10 @@ impl Denial {
             Self::NotPermitted(_) => Reason::GrantNotAllowed,
             Self::AccessRefused(_) | Self::OtherUser => Reason::AccessRefused,
             Self::UnknownAttribute { .. } => Reason::UnknownAttribute,
-            Self::FactorMissing(_) => Reason::FactorWanted,
+            Self::FactorMissing(_) | Self::Hook(HookStop::Factor) => Reason::FactorWanted,
+            Self::Hook(HookStop::Denied(_)) => Reason::HookDenied,
+            Self::Hook(HookStop::Interrupt(_)) => Reason::HookInterrupt,
+            Self::Hook(HookStop::Failed(_)) => Reason::HookFailed,
             Self::LoginRequired => Reason::NotFresh,
             Self::AccountEnded(rejection) => reason_of(*rejection),
             Self::Ticket(_)
@@ -118,7 +130,12 @@ impl Denial {
             ..Why::new(self.reason(), service)
         };
         match self {
-            Self::UnknownAttribute { .. } | Self::SourceDown => why.saying(&self.to_string()),
+            Self::Hook(HookStop::Denied(text)) => {
+                why.saying(&text.chars().take(QUOTE_CHARS_MAX).collect::<String>())
+            }
+            Self::UnknownAttribute { .. } | Self::SourceDown | Self::Hook(_) => {
+                why.saying(&self.to_string())
+            }
             _ => why,
         }
     }

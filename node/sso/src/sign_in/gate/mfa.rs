@@ -93,6 +93,11 @@ impl RequestContext<'_> {
             rule = Why::General;
         }
         let Demand { mut wanted, why } = policy.judge(principal, rule);
+        if wanted.is_empty()
+            && Authentication::of(principal).needs_factor_by_hook(registered.map(|one| one.id))
+        {
+            wanted = Factor::ALL.to_vec();
+        }
         // *Security*: a thief of the password may enrol at Duo in the name of somebody who has never been there. Only a
         // definition can mean that, since anybody can write `authn_method`.
         let duo = &config.factors.duo;

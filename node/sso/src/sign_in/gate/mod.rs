@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `authorize` | the one decision, and which check applies to which purpose |
 //! | `mfa` | who needs a second factor, and when one expires |
+//! | `hook` | when the login hook is called, and what its verdict does |
 //! | `account` | what a session keeps of an account, and later checks of it |
 //! | `create`, `session` | creates sessions; finds them |
 //! | `service_ticket`, `proxy`, `token`, `site` | one file for each kind of credential |
@@ -16,6 +17,7 @@ mod account;
 mod authorize;
 mod create;
 mod denial;
+mod hook;
 mod mfa;
 mod program;
 mod proxy;
@@ -27,6 +29,7 @@ mod token;
 pub use account::{fit_into_session, to_principal};
 pub use authorize::Authorized;
 pub use denial::Denial;
+pub use hook::{HOOK_KNOWN_AS, HookStop};
 pub use program::{
     ProgramCredentials, ProgramLogin, ProgramLoginError, RevealedUser, log_in_program,
 };
@@ -46,6 +49,7 @@ pub(super) use authorize::accepts_session;
 pub(super) use create::{
     CreatedSession, NewSession, create_session, end_other_session, recheck_account,
 };
+pub(super) use hook::{HookCall, next_hook_event, pass_hook};
 pub(super) use mfa::{factor_time, is_site};
 pub(super) use service_ticket::{ServiceTicketRequest, issue_service_ticket, take_first_ticket};
 pub(super) use session::look_up;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use castor_proto::ticket::{Principal, TicketId};
 
 use super::authorize::{Purpose, authorize, check_access};
+use super::hook::{HookCall, HookStop, has_missed_hook, next_hook_event, pass_hook};
 use super::{Authorized, Denial, Destination, NewSession, create_session, take_first_ticket};
 use crate::factors::{Shown, Whose};
 use crate::sign_in::credentials::CredentialResult;
@@ -17,6 +18,7 @@ use castor_services::attributes::Attributes;
 use castor_services::authentication::{Authentication, AuthenticationMut, FactorProof, is_hidden};
 use castor_services::definition::Lifetimes;
 use castor_services::factors::{BY_DAY_PASS, Factor};
+use castor_upstream::hook::Event;
 
 /// What a program has sent.
 #[derive(Clone, Copy)]
@@ -106,12 +108,35 @@ pub async fn log_in_program<'a>(
         }
         (_, None) => {}
     }
+    pass_login_hook(context, &mut principal, handler, service).await?;
     context.mark_exemption(&mut principal);
     Ok(ProgramLogin {
         principal,
         handler,
         whose,
     })
+}
+
+/// A denial looks like a wrong password, and an interrupt denies.
+async fn pass_login_hook(
+    context: &RequestContext<'_>,
+    user: &mut Principal,
+    handler: &str,
+    service_url: Option<&str>,
+) -> Result<(), ProgramLoginError> {
+    if !has_missed_hook(context, user) {
+        return Ok(());
+    }
+    let call = HookCall {
+        service_url,
+        ..HookCall::new(Event::Login, handler, None)
+    };
+    pass_hook(context, user, call)
+        .await
+        .map_err(|stop| match stop {
+            HookStop::Failed(_) => ProgramLoginError::Unavailable,
+            _ => ProgramLoginError::Rejected,
+        })
 }
 
 async fn verify_code(
@@ -202,11 +227,16 @@ impl ProgramLogin {
         context: &'a RequestContext<'_>,
         to: Destination<'a>,
     ) -> Result<Authorized<'static>, Denial> {
-        let access = check_access(context, to.service, &self.principal, self.handler);
-        access.map_err(|denial| to.audit_denial(context, &self.principal.id, denial))?;
+        let mut login = self;
+        if let Some(event) = next_hook_event(context, &login.principal, Some(to.service)) {
+            let call = HookCall::new(event, login.handler, Some(to));
+            pass_hook(context, &mut login.principal, call).await?;
+        }
+        let access = check_access(context, to.service, &login.principal, login.handler);
+        access.map_err(|denial| to.audit_denial(context, &login.principal.id, denial))?;
         let created = create_session(
             context,
-            self.into_new_session(to.service.lifetimes),
+            login.into_new_session(to.service.lifetimes),
             None,
             Some(to),
         )

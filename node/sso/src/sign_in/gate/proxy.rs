@@ -6,12 +6,14 @@ use std::sync::Arc;
 use castor_proto::ticket::TicketId;
 
 use super::authorize::{Purpose, accepts_session, authorize};
+use super::hook::{HookCall, check_first_ticket, is_first_ticket};
 use super::session::{Origin, find_origin};
 use super::{Authorized, ConsumedTicket, Denial, Destination};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{ClaimRequest, ProxyGranting, ProxySession, TicketError};
 use castor_services::RegisteredService;
 use castor_services::authentication::{Authentication, AuthenticationMut};
+use castor_upstream::hook::Event;
 
 /// Creates the proxy-granting ticket of a validation.
 ///
@@ -95,6 +97,15 @@ impl ProxyGrant {
         )?;
         if !accepts_session(context, login, to.service) {
             return Err(Denial::LoginRequired);
+        }
+        if is_first_ticket(
+            context,
+            &login.tgt.principal,
+            self.origin.current,
+            to.service,
+        ) {
+            let call = HookCall::new(Event::Service, &login.tgt.handler, Some(to));
+            Box::pin(check_first_ticket(context, &login.tgt.principal, call)).await?;
         }
         let (service, life) = (to.service.id, to.service.lifetimes.proxy_ticket);
         Ok(context

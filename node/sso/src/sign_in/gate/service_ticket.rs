@@ -8,6 +8,7 @@ use castor_proto::ticket::{Payload, St, TicketId};
 
 use super::authorize::{Authorized, Purpose, accepts_session, authorize};
 use super::create::end_too_many;
+use super::hook::{HookCall, check_first_ticket, is_first_ticket};
 use super::{Denial, ProgramLogin, SsoSession};
 use crate::sign_in::request::{RequestContext, log_ticket};
 use castor_cluster::tickets::{
@@ -16,6 +17,7 @@ use castor_cluster::tickets::{
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
 use castor_services::authentication::is_same_user;
+use castor_upstream::hook::{Event, Resumed};
 
 /// The service that gets a ticket.
 #[derive(Clone, Copy, Debug)]
@@ -71,6 +73,8 @@ pub(in crate::sign_in) struct ServiceTicketRequest<'a> {
     pub(in crate::sign_in) session: &'a Session,
     /// Whether the user presented credentials for this very ticket.
     pub(in crate::sign_in) from_new_login: bool,
+    /// The interrupt of the login hook from which the user has returned.
+    pub(in crate::sign_in) resumed: Option<&'a Resumed>,
 }
 
 /// A service ticket, and the decision behind it.
@@ -90,9 +94,25 @@ pub(in crate::sign_in) async fn issue_service_ticket<'a>(
         to,
         session,
         from_new_login,
+        resumed,
     } = request;
     let user = session.tgt.principal.id.as_str();
     let authorized = authorize_user(context, session, to)?;
+    if is_first_ticket(context, &session.tgt.principal, session.key(), to.service) {
+        let call = HookCall {
+            is_browser: context.client.program.is_none(),
+            resumed,
+            ..HookCall::new(Event::Service, &session.tgt.handler, Some(to))
+        };
+        // Boxed, so that tickets without a hook do not carry it.
+        let checked = Box::pin(check_first_ticket(
+            context,
+            &authorized.session().tgt.principal,
+            call,
+        ))
+        .await;
+        checked.map_err(|stop| to.audit_denial(context, user, stop.into()))?;
+    }
     if end_too_many(context, session, Look::BeforeUse).await {
         let why = Why::new(Reason::TooManySessions, Some(to.address));
         context.audit_refusal(
@@ -167,6 +187,7 @@ pub async fn issue_to_program(
         to,
         session,
         from_new_login: fresh.is_some(),
+        resumed: None,
     };
     Ok(issue_service_ticket(context, request).await?.id)
 }

@@ -60,6 +60,8 @@ enum Event {
     Factor,
     /// The request to set one up after the sign-in.
     SetUp,
+    /// The form of an interrupt of the login hook.
+    Interrupt,
 }
 
 /// Answers `POST /login`.
@@ -239,6 +241,7 @@ impl RequestContext<'_> {
         match event {
             Event::Submit | Event::Proceed | Event::Refuse => {}
             Event::Factor => return self.show_factor(&asked, proof).await,
+            Event::Interrupt => return self.resume(&asked, &proof.attempt, true).await,
             Event::SetUp => return self.set_up(&asked).await,
             Event::Password => return self.wish_for_password(&asked).await,
             Event::Change => {
@@ -366,6 +369,7 @@ fn fields(form: &Form) -> Result<Fields<'_>, FormError> {
             Some("change") => Some(Event::Change),
             Some("factor") => Some(Event::Factor),
             Some("setup") => Some(Event::SetUp),
+            Some("interrupt") => Some(Event::Interrupt),
             Some(_) => None,
         },
     })

@@ -39,7 +39,7 @@ impl RequestContext<'_> {
     }
 
     /// Asks for a second factor if one is needed. Otherwise returns the person, who can go on.
-    async fn second_factor(
+    pub(super) async fn second_factor(
         &self,
         asked: &LoginRequest,
         mut known: Authenticated,
@@ -103,7 +103,7 @@ impl RequestContext<'_> {
 
     /// The owner of a session. `None` if the password is too old for a first factor: whoever sits at a browser that was left
     /// open must not set one up. Beside Duo nobody can do that at the login page.
-    fn known_by(&self, session: &Session) -> Option<Authenticated> {
+    pub(super) fn known_by(&self, session: &Session) -> Option<Authenticated> {
         let tgt = &session.tgt;
         let age = self
             .sso

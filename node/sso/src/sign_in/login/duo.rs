@@ -193,7 +193,7 @@ impl RequestContext<'_> {
     }
 
     /// The request with which the person came to the login page. One that is lost names no application.
-    fn asked_before(&self, execution: &str) -> Result<LoginRequest, Box<Response>> {
+    pub(super) fn asked_before(&self, execution: &str) -> Result<LoginRequest, Box<Response>> {
         let tickets = &self.sso.tickets;
         // The attempt has a limit of its own, and a request is no credential.
         let flow = FlowState::open(execution, &tickets.keyring(), tickets.now(), u64::MAX);

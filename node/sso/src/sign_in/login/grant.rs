@@ -4,6 +4,7 @@ use axum::response::Response;
 use castor_proto::ticket::TicketId;
 
 use super::LoginRequest;
+use super::interrupt::Progress;
 use crate::sign_in::credentials::state_of;
 use crate::sign_in::gate::{Denial, ServiceTicketRequest, issue_service_ticket, take_first_ticket};
 use crate::sign_in::request::{RequestContext, set_cookie};
@@ -20,10 +21,25 @@ impl RequestContext<'_> {
         target: &Target,
         session: &Session,
     ) -> Response {
+        let from_new_login = self.is_new_login(session, target);
+        self.grant(asked, target, session, from_new_login, None)
+            .await
+    }
+
+    /// The same, also after an interrupt of the login hook.
+    pub(super) async fn grant(
+        &self,
+        asked: &LoginRequest,
+        target: &Target,
+        session: &Session,
+        from_new_login: bool,
+        progress: Option<&Progress>,
+    ) -> Response {
         let request = ServiceTicketRequest {
             to: target.destination(),
             session,
-            from_new_login: self.is_new_login(session, target),
+            from_new_login,
+            resumed: progress.map(|progress| &progress.resumed),
         };
         let (mut response, cookie) = match issue_service_ticket(self, request).await {
             Ok(ticket) => (target.onward.send(self, &ticket), self.forget_new_login()),
@@ -32,6 +48,9 @@ impl RequestContext<'_> {
                 self.sso.cookies().remove(),
             ),
             Err(Denial::Cluster(error)) => return self.ticket_error(error),
+            Err(Denial::Hook(stop)) => {
+                return self.stop_ticket(asked, &stop, request, progress).await;
+            }
             Err(_) if asked.gateway => return target.onward.send_back(self, NoTicket::Access),
             Err(denial) => return self.deny(asked, &denial),
         };
@@ -65,6 +84,7 @@ impl RequestContext<'_> {
             .and_then(|target| target.registered.access.unauthorized_redirect_url());
         match (denial, instead) {
             (Denial::Cluster(error), _) => self.ticket_error(*error),
+            (Denial::Hook(stop), _) => self.refuse_by_hook(stop),
             (Denial::SourceDown, _) => self.error(ErrorKind::Busy),
             (Denial::AccountEnded(rejection), _) => {
                 self.form(asked, Some(Failure::Account(state_of(*rejection))), "")

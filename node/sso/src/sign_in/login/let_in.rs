@@ -9,7 +9,7 @@ use super::LoginRequest;
 use crate::factors::record::FRESH_MS;
 use crate::sign_in::gate::{
     self, CreatedSession, Denial, Destination, NewSession, ServiceTicketRequest, accepts_session,
-    create_session,
+    create_session, next_hook_event,
 };
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::Target;
@@ -72,8 +72,17 @@ pub(super) enum PageBefore {
 const OFFER: PageBefore = PageBefore::Factor(FactorNotice::Passkey);
 
 impl RequestContext<'_> {
-    /// Starts the session of a user who has shown everything that is needed, and goes on.
+    /// Goes on with a user who has shown everything that Castor's own rules need.
     pub(super) async fn let_in(&self, asked: &LoginRequest, known: Authenticated) -> Response {
+        let service = asked.target.as_ref().map(|target| &*target.registered);
+        match next_hook_event(self, &known.principal, service) {
+            Some(_) => self.through_hook(asked, known, None).await,
+            None => self.enter(asked, known).await,
+        }
+    }
+
+    /// Starts the session of a user whom the login hook has allowed too, and goes on.
+    pub(super) async fn enter(&self, asked: &LoginRequest, known: Authenticated) -> Response {
         let (handler, wishes, earlier) = (known.handler, known.wishes, known.earlier);
         let (principal, told) = (known.principal, known.told);
         let is_offered = || earlier.is_none() && self.offers_passkey(asked, &principal);
@@ -127,6 +136,7 @@ impl RequestContext<'_> {
                     to: target.destination(),
                     session: &session,
                     from_new_login: is_new,
+                    resumed: None,
                 };
                 self.grant_by_login(asked, target, request, ticket).await
             }

@@ -9,6 +9,7 @@ pub mod duo;
 mod factor;
 mod first_factor;
 mod grant;
+mod interrupt;
 mod known_browser;
 mod let_in;
 mod new_login;
@@ -56,6 +57,8 @@ pub struct LoginRequest {
     choose: Choose,
     /// The person of a session who is asked to sign in again.
     person: Option<String>,
+    /// The interrupt of the login hook from which the browser returns.
+    interrupt: Option<String>,
 }
 
 impl LoginRequest {
@@ -78,7 +81,10 @@ pub async fn request(received: HttpRequest) -> Response {
         Ok(asked) => asked,
         Err(refused) => return context.refuse(&refused),
     };
-    context.by_cookie(&asked, Consent::NotAsked).await
+    match &asked.interrupt {
+        Some(sent) => context.resume(&asked, sent, false).await,
+        None => context.by_cookie(&asked, Consent::NotAsked).await,
+    }
 }
 
 /// Parses the query of a login request.
@@ -99,6 +105,13 @@ fn asked_by_query(
     Ok(LoginRequest {
         was_signed_in: query.has(SIGNED_IN),
         choose: Choose::of(&query),
+        // Other values are ignored, like all unknown parameters.
+        interrupt: query
+            .one(interrupt::PARAMETER)
+            .ok()
+            .flatten()
+            .filter(|sent| sent.starts_with("TST-"))
+            .map(str::to_owned),
         ..context.asked(flow, gateway)?
     })
 }

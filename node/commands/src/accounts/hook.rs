@@ -1,0 +1,106 @@
+//! Calls the login hook for `castor accounts test`, as a login with a password does.
+
+use std::net::IpAddr;
+
+use castor_proto::ticket::Principal;
+
+use castor_config::Config;
+use castor_ops::outbound::Outbound;
+use castor_services::RegisteredService;
+use castor_services::authentication::HookScope;
+use castor_upstream::hook::{self, Event, Question, Verdict};
+
+/// What a call has in common with the next one.
+#[derive(Clone, Copy)]
+pub(super) struct Trial<'a> {
+    pub(super) config: &'a Config,
+    pub(super) outbound: &'a Outbound,
+    pub(super) handler: &'a str,
+    pub(super) service_url: Option<&'a str>,
+    pub(super) service: Option<&'a RegisteredService>,
+    pub(super) address: Option<IpAddr>,
+}
+
+/// The results of the calls.
+#[derive(Default)]
+pub(super) struct HookReport {
+    /// One line for each call.
+    pub(super) outcomes: Vec<String>,
+    /// Whether the login would end there.
+    pub(super) is_refused: bool,
+}
+
+impl Trial<'_> {
+    /// Makes the calls of one login, and adds the hook's attributes to the user.
+    pub(super) async fn run(self, user: &mut Principal) -> HookReport {
+        let (settings, mut report) = (&self.config.hook, HookReport::default());
+        let covered = self
+            .service
+            .map(|service| service.id)
+            .filter(|id| settings.covers(*id));
+        for scope in std::iter::once(HookScope::Login).chain(covered.map(HookScope::Service)) {
+            let (event, name) = match scope {
+                HookScope::Login => (Event::Login, "login"),
+                HookScope::Service(_) => (Event::Service, "service"),
+            };
+            let question = Question {
+                event,
+                user,
+                handler: self.handler,
+                service_url: self.service_url,
+                service: self.service,
+                address: self.address,
+                is_browser: true,
+                languages: None,
+                request_id: None,
+                resumed: None,
+            };
+            let verdict = hook::call(self.outbound, settings, question).await;
+            let (outcome, given) = match &verdict {
+                Ok(Verdict::Allow {
+                    attributes,
+                    require_mfa,
+                }) => {
+                    let listed = |name: &&String| {
+                        settings
+                            .attributes
+                            .iter()
+                            .any(|one| one.eq_ignore_ascii_case(name))
+                    };
+                    let ignored = attributes.keys().filter(|name| !listed(name));
+                    let ignored = ignored.map(|name| format!("; {name} is not in hook.attributes"));
+                    let allows = if *require_mfa {
+                        "allows, and requires MFA"
+                    } else {
+                        "allows"
+                    };
+                    (
+                        std::iter::once(allows.to_owned())
+                            .chain(ignored)
+                            .collect::<String>(),
+                        Some(attributes),
+                    )
+                }
+                Ok(Verdict::Deny { text }) => (format!("denies: {text}"), None),
+                Ok(Verdict::Interrupt(page)) => {
+                    (format!("interrupts: {}{}", page.text, page.url), None)
+                }
+                Err(error) => (format!("fails: {error}"), None),
+            };
+            report.outcomes.push(format!("{name}: {outcome}"));
+            match verdict {
+                Ok(Verdict::Deny { .. }) => report.is_refused = true,
+                Err(_) => report.is_refused = !settings.optional,
+                Ok(Verdict::Interrupt(_)) => break,
+                Ok(Verdict::Allow { .. }) => {}
+            }
+            if report.is_refused {
+                break;
+            }
+            if scope == HookScope::Login {
+                hook::add_attributes(settings, user, given);
+            }
+        }
+        report
+    }
+}

@@ -1,0 +1,84 @@
+//! `[hook]`: the login hook.
+
+use super::Config;
+use super::schema::{Reader, section};
+use super::types::Period;
+use super::upstream::is_protected;
+use super::value::Secret;
+
+section! {
+    /// The [login hook](../operating/hook.md), an HTTPS endpoint that can add attributes, deny a login,
+    /// require MFA or show a page. Use the same settings in every node's configuration file.
+    pub struct Hook("hook") {
+        /// HTTPS URL to which Castor posts each login. If unset, there is no hook. Users whose session
+        /// is older than the hook must log in again.
+        url: Option<String> = "", Reload;
+        /// Secret that Castor sends to the hook as a bearer token. At least 16 characters.
+        secret: Option<Secret> = "", Reload;
+        /// Maximum duration of a call, including the connection and the whole response.
+        timeout: Period = "2s" in "100ms"..="10s", Reload;
+        /// Whether logins continue when the hook fails. Its attributes are then unknown.
+        optional: bool = "false", Reload;
+        /// Names of the attributes that the hook may add. Castor ignores all others.
+        attributes: Vec<String> = "", Reload;
+        /// Ids of the service definitions for which the hook is also called before the first ticket
+        /// of a session, as strings. `*` means all.
+        services: Vec<String> = "", Reload;
+    }
+}
+
+const SECRET_CHARS_MIN: usize = 16;
+
+impl Hook {
+    /// Whether the hook is called before the first ticket for a service. Castor's own sites have negative ids.
+    pub fn covers(&self, service: i64) -> bool {
+        let is_it = |one: &String| one == "*" || one.parse() == Ok(service);
+        self.url.is_some() && service >= 0 && self.services.iter().any(is_it)
+    }
+
+    /// Notes values that do not fit together.
+    pub(super) fn check(&self, reader: &mut Reader<'_>, config: &Config) {
+        let Some(url) = &self.url else { return };
+        if !is_protected(url) {
+            reader.note_key("hook.url", "must be an https:// URL without a user name");
+        }
+        let is_good = |secret: &str| {
+            secret.len() >= SECRET_CHARS_MIN && secret.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        if !self
+            .secret
+            .as_ref()
+            .map(Secret::reveal)
+            .is_some_and(is_good)
+        {
+            let says = "must have at least 16 ASCII characters and no spaces, so that the hook can recognize Castor";
+            reader.note_key("hook.secret", says);
+        }
+        let is_id = |one: &String| one == "*" || one.parse::<u64>().is_ok();
+        if !self.services.iter().all(is_id) {
+            reader.note_key(
+                "hook.services",
+                "must list ids of service definitions, or `*`",
+            );
+        }
+        let is_listed = |name: &String| {
+            self.attributes
+                .iter()
+                .any(|one| one.eq_ignore_ascii_case(name))
+        };
+        if config
+            .factors
+            .duo
+            .user_attribute
+            .as_ref()
+            .is_some_and(is_listed)
+        {
+            let says = "must not include factors.duo.user_attribute, because the hook could then name another user at Duo";
+            reader.note_key("hook.attributes", says);
+        }
+        if config.http.public_url.is_none() {
+            let says = "must be set, because the login hook may redirect users back to it";
+            reader.note_key("http.public_url", says);
+        }
+    }
+}

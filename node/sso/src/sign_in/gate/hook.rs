@@ -1,0 +1,195 @@
+//! The login hook: when it is called, and what its verdict does.
+//!
+//! A verdict is kept as marks of the user, so that validation never calls the hook. A session without the mark opens nothing.
+
+use castor_proto::ticket::{Principal, TicketKey};
+use http::header::ACCEPT_LANGUAGE;
+
+use super::{Denial, Destination, fit_into_session};
+use crate::sign_in::request::RequestContext;
+use castor_config::boxed;
+use castor_ops::audit::Action;
+use castor_services::RegisteredService;
+use castor_services::authentication::{Authentication, AuthenticationMut, HookScope};
+use castor_upstream::hook::{self, Event, Interrupt, Question, Resumed, Verdict};
+
+/// What nodes announce that know the hook.
+pub const HOOK_KNOWN_AS: &str = "hook";
+
+/// Why the hook does not let a user go on.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum HookStop {
+    /// It denies, with this text for the user.
+    #[error("the login hook denies access")]
+    Denied(String),
+    /// It wants to show a page. Without a browser that is a denial.
+    #[error("the login hook interrupts the login")]
+    Interrupt(Box<Interrupt>),
+    /// It requires a second factor that the session lacks.
+    #[error("the login hook requires a second factor")]
+    Factor,
+    /// It has given no verdict.
+    #[error("the login hook has failed: {0}")]
+    Failed(String),
+}
+
+/// What the hook is told besides the user.
+#[derive(Clone, Copy)]
+pub(in crate::sign_in) struct HookCall<'a> {
+    pub(in crate::sign_in) event: Event,
+    pub(in crate::sign_in) handler: &'a str,
+    pub(in crate::sign_in) service_url: Option<&'a str>,
+    pub(in crate::sign_in) service: Option<&'a RegisteredService>,
+    pub(in crate::sign_in) is_browser: bool,
+    pub(in crate::sign_in) resumed: Option<&'a Resumed>,
+}
+
+impl<'a> HookCall<'a> {
+    /// A call for a client that cannot show a page.
+    pub(in crate::sign_in) fn new(
+        event: Event,
+        handler: &'a str,
+        to: Option<Destination<'a>>,
+    ) -> Self {
+        Self {
+            event,
+            handler,
+            service_url: to.map(|to| to.address),
+            service: to.map(|to| &**to.service),
+            is_browser: false,
+            resumed: None,
+        }
+    }
+}
+
+/// The call that is still missing before a user may have a session, and then a ticket for `service`.
+pub(in crate::sign_in) fn next_hook_event(
+    context: &RequestContext<'_>,
+    user: &Principal,
+    service: Option<&RegisteredService>,
+) -> Option<Event> {
+    let (config, login) = (context.sso.config.load(), Authentication::of(user));
+    config.hook.url.as_ref()?;
+    if !login.has_passed_hook(HookScope::Login) {
+        return Some(Event::Login);
+    }
+    let id = service?.id;
+    (config.hook.covers(id) && !login.has_passed_hook(HookScope::Service(id)))
+        .then_some(Event::Service)
+}
+
+/// Whether there is a hook that has not seen this login, because the login is older or was at a node without the hook.
+pub(super) fn has_missed_hook(context: &RequestContext<'_>, user: &Principal) -> bool {
+    next_hook_event(context, user, None).is_some()
+}
+
+/// Calls the hook for a user who has no session yet, and records a refusal. The user may need a second factor afterwards.
+pub(in crate::sign_in) async fn pass_hook(
+    context: &RequestContext<'_>,
+    user: &mut Principal,
+    call: HookCall<'_>,
+) -> Result<(), HookStop> {
+    let result = apply_verdict(context, user, call).await;
+    result.inspect_err(|stop| {
+        let why = Denial::Hook(stop.clone()).why(call.service_url);
+        context.audit_refusal(
+            Action::TicketGrantingTicketNotCreated,
+            Some(&user.id),
+            stop.to_string(),
+            why,
+        );
+    })
+}
+
+/// Whether the hook must be called before a session gets a ticket for a service.
+pub(super) fn is_first_ticket(
+    context: &RequestContext<'_>,
+    user: &Principal,
+    session: TicketKey,
+    service: &RegisteredService,
+) -> bool {
+    let has_visited = || {
+        let visits = context.sso.tickets.visited(session);
+        visits
+            .iter()
+            .any(|(key, used)| used.key(service.id) == *key)
+    };
+    next_hook_event(context, user, Some(service)).is_some() && !has_visited()
+}
+
+/// Calls the hook before such a ticket. The caller records a refusal.
+pub(super) async fn check_first_ticket(
+    context: &RequestContext<'_>,
+    user: &Principal,
+    call: HookCall<'_>,
+) -> Result<(), HookStop> {
+    let mut user = user.clone();
+    apply_verdict(context, &mut user, call).await?;
+    let login = Authentication::of(&user);
+    let is_required = login.needs_factor_by_hook(call.service.map(|service| service.id));
+    match is_required && !context.missing_factors(call.service, &user).is_empty() {
+        true => Err(HookStop::Factor),
+        false => Ok(()),
+    }
+}
+
+#[boxed]
+async fn apply_verdict<'a>(
+    context: &'a RequestContext<'_>,
+    user: &'a mut Principal,
+    call: HookCall<'a>,
+) -> Result<(), HookStop> {
+    let (sso, config) = (context.sso, context.sso.config.load_full());
+    let accepted = context
+        .headers
+        .get(ACCEPT_LANGUAGE)
+        .and_then(|value| value.to_str().ok());
+    let question = Question {
+        event: call.event,
+        user,
+        handler: call.handler,
+        service_url: call.service_url,
+        service: call.service,
+        address: context.client.client.address,
+        is_browser: call.is_browser,
+        languages: context
+            .client
+            .locale
+            .as_ref()
+            .map(|tag| tag.as_str())
+            .or(accepted),
+        request_id: Some(&context.client.request_id),
+        resumed: call.resumed,
+    };
+    let (attributes, requires_mfa) = match hook::call(&sso.outbound, &config.hook, question).await {
+        Ok(Verdict::Allow {
+            attributes,
+            require_mfa,
+        }) => (Some(attributes), require_mfa),
+        Ok(Verdict::Deny { text }) => return Err(HookStop::Denied(text)),
+        Ok(Verdict::Interrupt(page)) => return Err(HookStop::Interrupt(page)),
+        Err(error) => {
+            // Log reference: logins/hook | The endpoint in `hook.url` does not respond in time, or not with a verdict | See
+            // [Login hook](../operating/hook.md#failures)
+            tracing::warn!(%error, "the login hook has failed");
+            if !config.hook.optional {
+                return Err(HookStop::Failed(error.to_string()));
+            }
+            let what = format!("continued without the optional login hook: {error}");
+            context.audit(Action::AuthenticationEventTriggered, Some(&user.id), what);
+            (None, false)
+        }
+    };
+    let scope = match (call.event, call.service) {
+        (Event::Service, Some(service)) => HookScope::Service(service.id),
+        _ => HookScope::Login,
+    };
+    if scope == HookScope::Login {
+        // *Security*: an older node would take them for attributes of the account, and grant roles for them.
+        let attributes = attributes.filter(|_| sso.tickets.is_read_by_all(HOOK_KNOWN_AS));
+        hook::add_attributes(&config.hook, user, attributes.as_ref());
+        fit_into_session(sso, user);
+    }
+    AuthenticationMut::of(user).set_hook_passed(scope, requires_mfa);
+    Ok(())
+}

@@ -1,0 +1,387 @@
+//! Takes a browser through the login hook: shows its denials and interrupts, and goes on when the user returns.
+//!
+//! A login that waits has no session. It is kept in a ticket of its own kind, which any node can take once, and only for the browser
+//! that began it. The hook is then called again, because only it knows whether the user has done what it wanted.
+
+use std::time::Duration;
+
+use axum::response::Response;
+use castor_proto::ids::WallMs;
+use castor_proto::ticket::{Principal, TicketId, Tst};
+use http::{HeaderValue, StatusCode};
+use serde::{Deserialize, Serialize};
+
+use super::attempt::digest;
+use super::let_in::{Authenticated, Wishes};
+use super::{LoginRequest, action};
+use crate::sign_in::gate::{HookCall, HookStop, ServiceTicketRequest, next_hook_event, pass_hook};
+use crate::sign_in::request::{RequestContext, set_cookie};
+use crate::sign_in::target::{NoTicket, Target};
+use castor_cluster::tickets::{Session, TicketError};
+use castor_config::boxed;
+use castor_config::words::hexadecimal;
+use castor_ops::audit::{self, Action};
+use castor_services::authentication::{AuthenticationMut, HookScope, is_same_user};
+use castor_upstream::hook::{Interrupt, Kind, Resumed};
+use castor_web::flow::FlowState;
+use castor_web::headers::Needs;
+use castor_web::pages::{ErrorKind, Failure, HookPage, InterruptForm, Page};
+use castor_web::{cookies, form};
+
+/// The parameter of the login page with which a user returns from a redirect.
+pub(super) const PARAMETER: &str = "interrupt";
+/// How long a user has for all interrupts of one call.
+const LIFE_MS: u64 = 15 * 60_000;
+const COOKIE: &str = "__Host-CASINTERRUPT";
+const COOKIE_DIGITS: usize = 32;
+const SUBJECT: &str = "interrupt";
+
+/// A login that the hook has interrupted.
+#[derive(Serialize, Deserialize)]
+struct Pending {
+    /// The request for the login page, sealed.
+    execution: String,
+    /// Digest of the cookie.
+    browser: String,
+    progress: Progress,
+    waiting: Waiting,
+}
+
+/// What an interrupt hands on to the next call.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub(super) resumed: Resumed,
+    /// In ticket time. No further interrupt extends it.
+    deadline: WallMs,
+}
+
+/// What the user gets if the hook allows it.
+#[derive(Serialize, Deserialize)]
+enum Waiting {
+    Session(WaitingUser),
+    /// For the session with this key.
+    Ticket {
+        session: String,
+        from_new_login: bool,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+struct WaitingUser {
+    name: String,
+    attributes: Vec<(String, Vec<String>)>,
+    handler: String,
+    remember_me: bool,
+    warn: bool,
+    steps_up: bool,
+}
+
+impl RequestContext<'_> {
+    /// Makes the calls that are missing before a session, and asks for the second factor that they lead to.
+    #[boxed]
+    pub(super) async fn through_hook(
+        &self,
+        asked: &LoginRequest,
+        known: Authenticated,
+        progress: Option<Progress>,
+    ) -> Response {
+        let (mut known, mut progress) = (known, progress);
+        let target = asked.target.as_ref();
+        let service = target.map(|target| &*target.registered);
+        while let Some(event) = next_hook_event(self, &known.principal, service) {
+            let before = progress.take();
+            let call = HookCall {
+                is_browser: true,
+                resumed: before.as_ref().map(|before| &before.resumed),
+                ..HookCall::new(event, known.handler, target.map(Target::destination))
+            };
+            if let Err(stop) = pass_hook(self, &mut known.principal, call).await {
+                let waiting = Waiting::Session(WaitingUser {
+                    name: known.principal.id,
+                    attributes: known.principal.attributes,
+                    handler: known.handler.to_owned(),
+                    remember_me: known.wishes.remember_me,
+                    warn: known.wishes.warn,
+                    steps_up: known.earlier.is_some(),
+                });
+                return self
+                    .stop_by_hook(asked, &stop, waiting, before.as_ref())
+                    .await;
+            }
+            if !self.missing_factors(service, &known.principal).is_empty() {
+                known = match self.second_factor(asked, known).await {
+                    Ok(known) => known,
+                    Err(page) => return *page,
+                };
+            }
+        }
+        self.enter(asked, known).await
+    }
+
+    /// Answers a browser whose session gets no ticket because of the hook.
+    #[boxed]
+    pub(super) async fn stop_ticket<'a>(
+        &'a self,
+        asked: &'a LoginRequest,
+        stop: &'a HookStop,
+        request: ServiceTicketRequest<'a>,
+        progress: Option<&'a Progress>,
+    ) -> Response {
+        if *stop == HookStop::Factor && !asked.gateway {
+            let Some(mut known) = self.known_by(request.session) else {
+                return self.form(asked, None, "");
+            };
+            AuthenticationMut::of(&mut known.principal)
+                .set_hook_passed(HookScope::Service(request.to.service.id), true);
+            return self.signed_in(asked, known).await;
+        }
+        let waiting = Waiting::Ticket {
+            session: key_of(request.session),
+            from_new_login: request.from_new_login,
+        };
+        self.stop_by_hook(asked, stop, waiting, progress).await
+    }
+
+    async fn stop_by_hook(
+        &self,
+        asked: &LoginRequest,
+        stop: &HookStop,
+        waiting: Waiting,
+        before: Option<&Progress>,
+    ) -> Response {
+        match (stop, asked.target.as_ref().filter(|_| asked.gateway)) {
+            (HookStop::Denied(_), Some(target)) => target.onward.send_back(self, NoTicket::Access),
+            (_, Some(target)) => target.onward.send_back(self, NoTicket::Page),
+            (HookStop::Interrupt(page), None) => {
+                let deadline =
+                    before.map_or(self.sso.tickets.now() + LIFE_MS, |before| before.deadline);
+                self.interrupt(asked, page, waiting, deadline).await
+            }
+            (_, None) => self.refuse_by_hook(stop),
+        }
+    }
+
+    /// The page for a denial or a failure of the hook.
+    pub(super) fn refuse_by_hook(&self, stop: &HookStop) -> Response {
+        let reference = audit::reference(&self.client.request_id);
+        let (status, page) = match stop {
+            // With 503 a proxy would ask the next node, and count this one as failed.
+            HookStop::Failed(_) => (
+                StatusCode::FAILED_DEPENDENCY,
+                HookPage::Failed { reference },
+            ),
+            HookStop::Denied(text) => (
+                StatusCode::FORBIDDEN,
+                HookPage::Denied {
+                    text: text.clone(),
+                    reference,
+                },
+            ),
+            HookStop::Interrupt(_) | HookStop::Factor => return self.error(ErrorKind::Access),
+        };
+        self.page(status, &Page::Hook(Box::new(page)), &Needs::default())
+    }
+
+    /// Keeps the login, and shows the page.
+    async fn interrupt(
+        &self,
+        asked: &LoginRequest,
+        page: &Interrupt,
+        waiting: Waiting,
+        deadline: WallMs,
+    ) -> Response {
+        let Some(execution) = self.sealed(&asked.flow) else {
+            return self.error(ErrorKind::Request);
+        };
+        // The same for all tabs, so that each can go on.
+        let is_own = |value: &&str| {
+            value.len() == COOKIE_DIGITS && value.bytes().all(|digit| digit.is_ascii_hexdigit())
+        };
+        let browser = cookies::values(self.headers, COOKIE)
+            .find(is_own)
+            .map_or_else(|| hexadecimal(&self.sso.rng.bytes::<16>()), str::to_owned);
+        let resumed = Resumed {
+            kind: page.kind,
+            state: page.state.clone(),
+        };
+        let pending = Pending {
+            execution,
+            browser: digest(&browser),
+            progress: Progress { resumed, deadline },
+            waiting,
+        };
+        let id = match self.keep_pending(&pending).await {
+            Ok(id) => id.as_str().to_owned(),
+            Err(error) => return self.ticket_error(error),
+        };
+        let proof = self.proof(&pending.execution, None);
+        let page = match page.kind {
+            Kind::Redirect => HookPage::Onward(with_parameter(
+                &page.url,
+                "return_to",
+                &self.return_url(&id),
+            )),
+            Kind::Message | Kind::Terms => HookPage::Form(InterruptForm {
+                execution: pending.execution,
+                action: self.action(&asked.flow),
+                attempt: id,
+                is_terms: page.kind == Kind::Terms,
+                title: page.title.clone(),
+                text: page.text.clone(),
+                links: page
+                    .links
+                    .iter()
+                    .map(|link| (link.text.clone(), link.url.clone()))
+                    .collect(),
+            }),
+        };
+        let needs = Needs {
+            leads_anywhere: asked.target.is_some(),
+            ..Needs::default()
+        };
+        let mut response = self.page(StatusCode::OK, &Page::Hook(Box::new(page)), &needs);
+        set_cookie(&mut response, proof);
+        set_cookie(&mut response, cookie(&browser, LIFE_MS / 1000));
+        response
+    }
+
+    fn return_url(&self, id: &str) -> String {
+        let config = self.sso.config.load();
+        let base = config
+            .http
+            .public_url
+            .as_ref()
+            .map_or("", |url| url.0.trim_end_matches('/'));
+        let login = format!("{base}/{}", action(&FlowState::default(), self.client));
+        with_parameter(&login, PARAMETER, id)
+    }
+
+    async fn keep_pending(&self, pending: &Pending) -> Result<TicketId, TicketError> {
+        let tickets = &self.sso.tickets;
+        let text = serde_json::to_string(pending).map_err(|_| TicketError::TooLarge)?;
+        let state = Tst {
+            subject: SUBJECT.to_owned(),
+            properties: vec![(SUBJECT.to_owned(), text)],
+        };
+        let left = pending.progress.deadline.saturating_sub(tickets.now());
+        tickets
+            .keep(state, Duration::from_millis(left.max(1_000)))
+            .await
+    }
+
+    /// `None` if it was taken before, is too old, or is not of this browser.
+    async fn take_pending(&self, sent: &str) -> Result<Option<Pending>, TicketError> {
+        let browsers: Vec<String> = cookies::values(self.headers, COOKIE).map(digest).collect();
+        // A link checker has no cookie, and must not use it up.
+        let Some(id) = TicketId::parse(sent).ok().filter(|_| !browsers.is_empty()) else {
+            return Ok(None);
+        };
+        let tickets = &self.sso.tickets;
+        // Only a request that a proxy sends again has the same id, and gets it a second time.
+        let state = tickets.use_state_as(&id, &self.client.request_id).await?;
+        let text = state
+            .filter(|state| state.subject == SUBJECT)
+            .and_then(|state| state.properties.into_iter().next());
+        let pending = text.and_then(|(_, text)| serde_json::from_str::<Pending>(&text).ok());
+        Ok(pending
+            .filter(|one| browsers.contains(&one.browser) && tickets.now() < one.progress.deadline))
+    }
+
+    /// Goes on after an interrupt. `asked` counts only if that is over.
+    #[boxed]
+    pub(super) async fn resume(
+        &self,
+        asked: &LoginRequest,
+        sent: &str,
+        is_posted: bool,
+    ) -> Response {
+        let pending = match self.take_pending(sent).await {
+            // Only Castor's own form accepts terms.
+            Ok(Some(pending)) if is_posted || pending.progress.resumed.kind == Kind::Redirect => {
+                pending
+            }
+            Ok(_) => return self.without_attempt(asked).await,
+            Err(error) => return self.ticket_error(error),
+        };
+        let asked = match self.asked_before(&pending.execution) {
+            Ok(asked) => asked,
+            Err(refusal) => return *refusal,
+        };
+        let (session, progress) = (self.live_session().await, pending.progress);
+        match pending.waiting {
+            Waiting::Session(user) => {
+                if let Some(known) = self.known_again(user, session.as_ref()) {
+                    self.audit_return(&known.principal, &progress);
+                    return self.through_hook(&asked, known, Some(progress)).await;
+                }
+            }
+            Waiting::Ticket {
+                session: key,
+                from_new_login,
+            } => {
+                if let Some(session) = session.filter(|session| key_of(session) == key)
+                    && let Some(target) = &asked.target
+                {
+                    self.audit_return(&session.tgt.principal, &progress);
+                    return self
+                        .grant(&asked, target, &session, from_new_login, Some(&progress))
+                        .await;
+                }
+                return self.without_attempt(&asked).await;
+            }
+        }
+        self.form(&asked, Some(Failure::Expired), "")
+    }
+
+    /// `None` if the source of the account is gone, or the session to which a factor was added.
+    fn known_again(&self, user: WaitingUser, session: Option<&Session>) -> Option<Authenticated> {
+        let principal = Principal {
+            id: user.name,
+            attributes: user.attributes,
+        };
+        let own = session.filter(|session| is_same_user(&session.tgt.principal, &principal));
+        let earlier = match user.steps_up {
+            true => Some(own?.handed_on()),
+            false => None,
+        };
+        let wishes = Wishes {
+            remember_me: user.remember_me,
+            warn: user.warn,
+        };
+        Some(Authenticated {
+            is_account_checked: false,
+            earlier,
+            ..Authenticated::new(principal, self.sso.authn.handler(&user.handler)?, wishes)
+        })
+    }
+
+    fn audit_return(&self, user: &Principal, progress: &Progress) {
+        let what = match progress.resumed.kind {
+            Kind::Message => "confirmed a message of the login hook",
+            Kind::Terms => "accepted the terms of the login hook",
+            Kind::Redirect => "returned from a redirect of the login hook",
+        };
+        self.audit(Action::AuthenticationEventTriggered, Some(&user.id), what);
+    }
+
+    /// Removes what binds interrupted logins to this browser, since the user leaves it.
+    pub fn forget_interrupts(&self) -> Option<HeaderValue> {
+        let mut sent = cookies::values(self.headers, COOKIE);
+        sent.next().and_then(|_| cookie("", 0))
+    }
+}
+
+fn key_of(session: &Session) -> String {
+    hexadecimal(&session.key().0)
+}
+
+fn with_parameter(url: &str, name: &str, value: &str) -> String {
+    let separator = if url.contains('?') { '&' } else { '?' };
+    format!("{url}{separator}{name}={}", form::encode(value))
+}
+
+fn cookie(value: &str, seconds: u64) -> Option<HeaderValue> {
+    let cookie =
+        format!("{COOKIE}={value}; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age={seconds}");
+    HeaderValue::try_from(cookie).ok()
+}

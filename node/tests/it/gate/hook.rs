@@ -1,0 +1,327 @@
+//! The login hook can restrict and enrich a login, and nothing else.
+
+use std::time::Duration;
+
+use castor_config::Period;
+use serde_json::{Value, json};
+
+use crate::factors::{CASUSER, give_app};
+use crate::util::hook::Hook;
+use crate::util::scene::between;
+use crate::util::sites::{browser, hidden, open_as};
+use crate::util::{Answer, Browser, Cluster, Options};
+
+const PORTAL: &str = "https://portal.example.edu/";
+const LOGIN: &str = "/cas/login?service=https://portal.example.edu/";
+const PASSWORD: [(&str, &str); 2] = [("username", "casuser"), ("password", "Mellon")];
+/// Needs MFA, except of users with `trusted=yes`.
+const VAULT: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 10, "name": "Vault",
+    "serviceId": "^https://vault\\.example\\.edu/.*",
+    "multifactorPolicy": {"@class": "org.apereo.cas.services.DefaultRegisteredServiceMultifactorPolicy",
+      "multifactorAuthenticationProviders": ["java.util.LinkedHashSet", ["mfa-gauth"]],
+      "bypassPrincipalAttributeName": "trusted", "bypassPrincipalAttributeValue": "yes"}}"#;
+/// Receives all attributes, and refuses users with `hold=yes`.
+const LIBRARY: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 11, "name": "Library",
+    "serviceId": "^https://library\\.example\\.edu/.*",
+    "attributeReleasePolicy": {"@class": "org.apereo.cas.services.ReturnAllAttributeReleasePolicy"},
+    "accessStrategy": {"@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy",
+      "rejectedAttributes": {"@class": "java.util.HashMap", "hold": ["java.util.HashSet", ["yes"]]}}}"#;
+const AT_LIBRARY: &str = "/cas/login?service=https://library.example.edu/";
+
+async fn start(size: usize, more: &[(&'static str, &'static str)]) -> (Cluster, Hook) {
+    let hook = Hook::start().await;
+    let options = Options {
+        set: [hook.settings(), vec![("http.rest", "true")], more.to_vec()].concat(),
+        services: vec![VAULT, LIBRARY],
+        documents: size == 1,
+        ..Options::default()
+    };
+    let cluster = Cluster::start(size, options).await;
+    if let Some(documents) = &cluster.nodes[0].documents {
+        documents.caught_up().await;
+    }
+    hook.is_trusted_by(&cluster);
+    (cluster, hook)
+}
+
+fn allow() -> Value {
+    json!({ "result": "allow" })
+}
+
+/// Interrupts at this event until the user returns.
+fn interrupt_at(hook: &Hook, event: &'static str, page: Value) {
+    hook.follows(move |request| {
+        let is_due = request["event"] == event && request["resumed"].is_null();
+        Some(if is_due { page.clone() } else { allow() })
+    });
+}
+
+async fn validate(cluster: &Cluster, node: usize, service: &str, answer: &Answer) -> String {
+    let ticket = answer
+        .ticket()
+        .unwrap_or_else(|| panic!("no ticket: {answer:?}"));
+    let path = format!("/cas/p3/serviceValidate?service={service}&ticket={ticket}");
+    Browser::new()
+        .get(&cluster.nodes[node].router, &path)
+        .await
+        .body
+}
+
+/// Sends the form of a page.
+async fn submit(
+    user: &mut Browser,
+    cluster: &Cluster,
+    page: &Answer,
+    more: &[(&str, &str)],
+) -> Answer {
+    let execution = page.execution();
+    let own = [
+        ("execution", execution.as_str()),
+        ("attempt", hidden(page, "<form", "attempt")),
+    ];
+    user.post(&cluster.nodes[0].router, LOGIN, &[&own[..], more].concat())
+        .await
+}
+
+#[tokio::test]
+async fn a_hook_adds_attributes_and_cannot_change_the_user_waive_a_factor_or_grant_a_role() {
+    let listed = (
+        "hook.attributes",
+        "room,mail,trusted,role,authnContextClass",
+    );
+    let (cluster, hook) = start(1, &[listed, ("console.admins", "role=admin")]).await;
+    let (router, mut user) = (&cluster.nodes[0].router, browser());
+    let attributes = json!({ "room": ["7"], "unlisted": ["x"], "mail": ["root@example.edu"], "trusted": ["yes"],
+        "role": ["admin"], "authnContextClass": ["mfa-gauth"] });
+    hook.answers(json!({ "result": "allow", "attributes": attributes, "require_mfa": false }));
+
+    let answer = user.sign_in(router, AT_LIBRARY).await;
+    let released = validate(&cluster, 0, "https://library.example.edu/", &answer).await;
+    for part in ["<cas:user>casuser<", "<cas:room>7<", "casuser@example.edu"] {
+        assert!(released.contains(part), "{part}: {released}");
+    }
+    for part in ["unlisted", "root@", "mfa-gauth", "castor:"] {
+        assert!(!released.contains(part), "{part}: {released}");
+    }
+    let vault = user
+        .get(router, "/cas/login?service=https://vault.example.edu/")
+        .await;
+    assert!(vault.body.contains("name=\"attempt\""), "{vault:?}");
+    let requests = hook.requests();
+    assert_eq!(
+        requests.len(),
+        1,
+        "neither validation nor another service calls it"
+    );
+    assert_eq!(requests[0]["user"]["name"], "casuser");
+    assert_eq!(requests[0]["service"]["id"], 11);
+    assert_eq!(requests[0]["authentication"]["method"], "password");
+
+    let console = open_as(&mut browser(), &[router], "/cas/console", CASUSER).await;
+    assert_eq!(console.status, 403, "{console:?}");
+
+    hook.answers(json!({ "result": "allow", "user": "professor" }));
+    let answer = browser().sign_in(router, LOGIN).await;
+    assert!(answer.status == 424 && answer.tgc().is_none(), "{answer:?}");
+}
+
+#[tokio::test]
+async fn a_hook_that_answers_10_mb_or_hangs_denies_unless_it_is_optional() {
+    let (cluster, hook) = start(1, &[("hook.attributes", "hold")]).await;
+    let (node, mut earlier) = (&cluster.nodes[0], browser());
+    hook.answers(allow());
+    earlier.sign_in(&node.router, "/cas/login").await;
+
+    hook.answers(json!({ "result": "allow", "attributes": { "other": ["x".repeat(10 << 20)] } }));
+    let answer = browser().sign_in(&node.router, LOGIN).await;
+    assert!(answer.status == 424 && answer.tgc().is_none(), "{answer:?}");
+
+    hook.follows(|_| None);
+    node.reconfigure(|config| config.hook.timeout = Period(Duration::from_millis(100)));
+    let answer = browser().sign_in(&node.router, LOGIN).await;
+    assert!(answer.status == 424 && answer.tgc().is_none(), "{answer:?}");
+    assert_eq!(
+        Browser::new()
+            .post(&node.router, "/cas/v1/tickets", &PASSWORD)
+            .await
+            .status,
+        503
+    );
+    assert!(
+        earlier
+            .get(&node.router, AT_LIBRARY)
+            .await
+            .ticket()
+            .is_some(),
+        "a session does not need it"
+    );
+    assert!(cluster.audit_text(0).contains("the login hook has failed"));
+
+    node.reconfigure(|config| config.hook.optional = true);
+    let mut user = browser();
+    assert!(user.sign_in(&node.router, LOGIN).await.ticket().is_some());
+    assert_eq!(
+        user.get(&node.router, AT_LIBRARY).await.status,
+        403,
+        "`hold` is unknown"
+    );
+}
+
+#[tokio::test]
+async fn a_user_returns_from_a_redirect_once_although_its_node_has_died() {
+    let (cluster, hook) = start(3, &[]).await;
+    let page = json!({ "result": "interrupt", "kind": "redirect", "url": "https://id.example.edu/x", "state": "s1" });
+    interrupt_at(&hook, "login", page);
+    let mut user = browser();
+    let page = user.sign_in(&cluster.nodes[0].router, LOGIN).await;
+    assert!(page.status == 200 && page.tgc().is_none(), "{page:?}");
+    let id =
+        between(&page.body, "login%3Finterrupt%3D", "\"").unwrap_or_else(|| panic!("{page:?}"));
+    let back = format!("/cas/login?interrupt={id}");
+    let mut copy = browser();
+    copy.cookies = user.cookies.clone();
+    let stranger = browser().get(&cluster.nodes[1].router, &back).await;
+    assert!(
+        stranger.ticket().is_none() && stranger.tgc().is_none(),
+        "{stranger:?}"
+    );
+
+    cluster.net.leave(&cluster.nodes[0].member);
+    let first = user.get(&cluster.nodes[1].router, &back).await;
+    let second = copy.get(&cluster.nodes[2].router, &back).await;
+
+    assert!(
+        first.header("location").starts_with(PORTAL) && first.ticket().is_some(),
+        "{first:?}"
+    );
+    assert!(
+        second.ticket().is_none() && second.tgc().is_none(),
+        "{second:?}"
+    );
+    let requests = hook.requests();
+    assert_eq!(requests.len(), 2);
+    assert_eq!(
+        requests[1]["resumed"],
+        json!({ "kind": "redirect", "state": "s1" })
+    );
+}
+
+#[tokio::test]
+async fn terms_come_before_the_first_ticket_of_a_service_and_deny_without_a_browser() {
+    let (cluster, hook) = start(1, &[("hook.services", "1")]).await;
+    let (router, mut user) = (&cluster.nodes[0].router, browser());
+    interrupt_at(
+        &hook,
+        "service",
+        json!({ "result": "interrupt", "kind": "terms", "text": "<b>Be kind" }),
+    );
+    assert!(user.sign_in(router, AT_LIBRARY).await.ticket().is_some());
+    let passive = user.get(router, &format!("{LOGIN}&gateway=true")).await;
+    assert_eq!(passive.header("location"), PORTAL);
+
+    let page = user.get(router, LOGIN).await;
+    assert!(
+        page.body.contains("&lt;b&gt;Be kind") && page.body.contains("Accept and continue"),
+        "{page:?}"
+    );
+    let answer = submit(&mut user, &cluster, &page, &[("_eventId", "interrupt")]).await;
+    assert!(
+        validate(&cluster, 0, PORTAL, &answer)
+            .await
+            .contains("<cas:user>casuser<")
+    );
+    let calls = hook.requests().len();
+    assert!(user.get(router, LOGIN).await.ticket().is_some());
+    assert_eq!(hook.requests().len(), calls);
+
+    let session = Browser::new()
+        .post(router, "/cas/v1/tickets", &PASSWORD)
+        .await;
+    let path = format!(
+        "/cas{}",
+        between(session.header("location"), "/cas", "?").unwrap()
+    );
+    assert_eq!(
+        Browser::new()
+            .post(router, &path, &[("service", PORTAL)])
+            .await
+            .status,
+        403
+    );
+
+    // Without a session the terms come before it, and a logout ends the login that waits.
+    let mut other = browser();
+    let page = other.sign_in(router, LOGIN).await;
+    assert!(page.tgc().is_none(), "{page:?}");
+    other.get(router, "/cas/logout").await;
+    let answer = submit(&mut other, &cluster, &page, &[("_eventId", "interrupt")]).await;
+    assert!(
+        answer.ticket().is_none() && answer.tgc().is_none(),
+        "{answer:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_hook_can_require_a_second_factor_for_a_login_or_a_service() {
+    let (cluster, hook) = start(1, &[("hook.services", "1")]).await;
+    let node = &cluster.nodes[0];
+    let mut phone = give_app(node, "casuser", "phone").await;
+    for event in ["login", "service"] {
+        hook.follows(move |request| {
+            Some(json!({ "result": "allow", "require_mfa": request["event"] == event }))
+        });
+        let mut user = browser();
+        let page = match event {
+            "login" => user.sign_in(&node.router, LOGIN).await,
+            _ => {
+                user.sign_in(&node.router, "/cas/login").await;
+                user.get(&node.router, LOGIN).await
+            }
+        };
+        assert!(
+            page.ticket().is_none() && page.tgc().is_none(),
+            "{event}: {page:?}"
+        );
+        let answer = submit(
+            &mut user,
+            &cluster,
+            &page,
+            &[("_eventId", "factor"), ("code", &phone.code())],
+        )
+        .await;
+        assert!(
+            validate(&cluster, 0, PORTAL, &answer)
+                .await
+                .contains("mfa-gauth"),
+            "{event}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_denial_has_a_text_and_a_session_that_missed_the_hook_opens_nothing() {
+    let (cluster, hook) = start(1, &[]).await;
+    let (node, mut user) = (&cluster.nodes[0], browser());
+    let url = node.sso.config.load().hook.url.clone();
+    node.reconfigure(|config| config.hook.url = None);
+    assert!(user.sign_in(&node.router, LOGIN).await.ticket().is_some());
+    node.reconfigure(|config| config.hook.url = url);
+    hook.answers(json!({ "result": "deny", "text": "Fees are due." }));
+
+    let answer = user.sign_in(&node.router, LOGIN).await;
+
+    assert!(
+        answer.status == 403 && answer.body.contains("Fees are due."),
+        "{answer:?}"
+    );
+    for path in ["/cas/v1/tickets", "/cas/v1/users"] {
+        assert_eq!(
+            Browser::new()
+                .post(&node.router, path, &PASSWORD)
+                .await
+                .status,
+            401,
+            "{path}"
+        );
+    }
+}

@@ -1,0 +1,309 @@
+//! The protocol of the login hook, version 1. `docs/reference/hook.schema.json` describes it.
+//!
+//! A response that is not understood in full is a failure, so that a misspelled demand lets nobody in. What a verdict means for a
+//! login is decided by the gate.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+use castor_config::Hook;
+use castor_config::upstream::is_protected;
+use castor_ops::outbound::{CallError, Outbound, OutboundRequest, Posted, Purpose, Reach, Target};
+use castor_proto::ticket::Principal;
+use castor_services::RegisteredService;
+use castor_services::authentication::{Authentication, AuthenticationMut, Method, is_mark};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+const STATE_BYTES_MAX: usize = 1024;
+const URL_BYTES_MAX: usize = 2048;
+const LINKS_MAX: usize = 10;
+/// Most characters of what a failure quotes from a response.
+const QUOTE_CHARS_MAX: usize = 200;
+
+/// Why the hook is called.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Event {
+    /// A user has authenticated.
+    Login,
+    /// A session is about to get its first ticket for a service.
+    Service,
+}
+
+/// What the hook is told.
+#[derive(Clone, Copy)]
+pub struct Question<'a> {
+    /// Why it is called.
+    pub event: Event,
+    /// The user, with the marks of the login.
+    pub user: &'a Principal,
+    /// The source of the account.
+    pub handler: &'a str,
+    /// What the service calls itself.
+    pub service_url: Option<&'a str>,
+    /// Its definition, if that is known.
+    pub service: Option<&'a RegisteredService>,
+    /// The IP address of the client.
+    pub address: Option<IpAddr>,
+    /// Whether the client can show an interrupt.
+    pub is_browser: bool,
+    /// The languages of the user, as in `Accept-Language`.
+    pub languages: Option<&'a str>,
+    /// The id of the request in the logs; `None` for `castor accounts test`.
+    pub request_id: Option<&'a str>,
+    /// The interrupt from which the user has returned.
+    pub resumed: Option<&'a Resumed>,
+}
+
+/// What the hook has decided.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(tag = "result", rename_all = "lowercase", deny_unknown_fields)]
+pub enum Verdict {
+    /// The login goes on.
+    Allow {
+        /// Attributes to add.
+        #[serde(default)]
+        attributes: BTreeMap<String, Vec<String>>,
+        /// Whether the user needs a second factor. `false` waives nothing.
+        #[serde(default)]
+        require_mfa: bool,
+    },
+    /// The login ends.
+    Deny {
+        /// What the user reads.
+        #[serde(default)]
+        text: String,
+    },
+    /// The user must see a page first.
+    Interrupt(Box<Interrupt>),
+}
+
+/// A page between the login and the service.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Interrupt {
+    /// Its kind.
+    pub kind: Kind,
+    /// Its heading.
+    #[serde(default)]
+    pub title: String,
+    /// Plain text.
+    #[serde(default)]
+    pub text: String,
+    /// Links below the text.
+    #[serde(default)]
+    pub links: Vec<Link>,
+    /// Where a redirect leads.
+    #[serde(default)]
+    pub url: String,
+    /// The hook gets it back when the user returns. The browser never sees it.
+    #[serde(default)]
+    pub state: String,
+}
+
+/// The kinds of interrupts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// A text to read.
+    Message,
+    /// A text to accept.
+    Terms,
+    /// A page of another server.
+    Redirect,
+}
+
+/// A link on the page of an interrupt.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Link {
+    /// What the user reads.
+    pub text: String,
+    /// An HTTPS URL.
+    pub url: String,
+}
+
+/// An interrupt from which the user has returned.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Resumed {
+    /// Its kind.
+    pub kind: Kind,
+    /// Its [`Interrupt::state`].
+    pub state: String,
+}
+
+/// Why there is no verdict.
+#[derive(Debug)]
+pub enum HookError {
+    /// The call has failed.
+    Call(CallError),
+    /// The status is not 200.
+    Status(StatusCode),
+    /// The body does not follow the schema.
+    Invalid(String),
+}
+
+impl fmt::Display for HookError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Call(error) => write!(f, "{error}"),
+            Self::Status(status) => write!(f, "the response has status {status}"),
+            Self::Invalid(says) => write!(f, "the response is invalid: {says}"),
+        }
+    }
+}
+
+impl From<CallError> for HookError {
+    fn from(error: CallError) -> Self {
+        Self::Call(error)
+    }
+}
+
+/// Calls the hook. It takes at most `hook.timeout`.
+///
+/// # Errors
+/// [`HookError`]. The caller must deny, unless the hook is optional.
+pub async fn call(
+    outbound: &Outbound,
+    hook: &Hook,
+    question: Question<'_>,
+) -> Result<Verdict, HookError> {
+    let secret = hook.secret.as_ref().map_or("", |secret| secret.reveal());
+    let mut bearer = HeaderValue::try_from(["Bearer ", secret].concat())
+        .map_err(|_| CallError::Url("hook.secret is not valid in a header"))?;
+    bearer.set_sensitive(true);
+    let request = OutboundRequest {
+        purpose: Purpose::Hook,
+        target: Target::parse(hook.url.as_deref().unwrap_or_default())?,
+        reach: Reach::Named,
+        // The configuration allows plain HTTP only to this host.
+        plain: true,
+        posted: Some(Posted {
+            media_type: "application/json",
+            content: question.to_json().to_string().into(),
+        }),
+        answer_max: ANSWER_BYTES_MAX,
+    };
+    let headers = HeaderMap::from_iter([(header::AUTHORIZATION, bearer)]);
+    let answer = outbound.download(request, headers, None).await?;
+    match answer.status {
+        StatusCode::OK => read_verdict(&answer.body),
+        other => Err(HookError::Status(other)),
+    }
+}
+
+/// Adds the attributes that `hook.attributes` permits. Without `given`, they are unknown.
+pub fn add_attributes(
+    hook: &Hook,
+    user: &mut Principal,
+    given: Option<&BTreeMap<String, Vec<String>>>,
+) {
+    for name in &hook.attributes {
+        let values = given.map(|given| {
+            let found = given.iter().find(|(one, _)| one.eq_ignore_ascii_case(name));
+            found.map_or(&[][..], |(_, values)| values.as_slice())
+        });
+        AuthenticationMut::of(user).add_hook_attribute(name, values);
+    }
+}
+
+impl Question<'_> {
+    fn to_json(self) -> Value {
+        let login = Authentication::of(self.user);
+        let own = self
+            .user
+            .attributes
+            .iter()
+            .filter(|(name, _)| !is_mark(name));
+        let attributes: Map<String, Value> = own
+            .map(|(name, values)| (name.clone(), json!(values)))
+            .collect();
+        let unknown: Vec<&str> = login.unknown_attributes().collect();
+        let method = match login.method() {
+            Method::Password => "password",
+            Method::Passkey => "passkey",
+            Method::Upstream(_) => "idp",
+        };
+        let service = self.service_url.map(|url| {
+            json!({ "url": url, "id": self.service.map(|one| one.id), "name": self.service.map(|one| &one.name) })
+        });
+        json!({
+            "version": 1,
+            "event": self.event,
+            "test": self.request_id.is_none(),
+            "request_id": self.request_id,
+            "user": {
+                "name": self.user.id,
+                "id": login.account_id(),
+                "attributes": attributes,
+                "unknown_attributes": unknown,
+            },
+            "service": service,
+            "client": { "address": self.address, "browser": self.is_browser, "languages": self.languages },
+            "authentication": {
+                "method": method,
+                "source": self.handler,
+                "idp": login.provider(),
+                "factors": login.factor_ids(),
+            },
+            "resumed": self.resumed,
+        })
+    }
+}
+
+fn read_verdict(body: &[u8]) -> Result<Verdict, HookError> {
+    let invalid = |says: &str| HookError::Invalid(says.chars().take(QUOTE_CHARS_MAX).collect());
+    let verdict: Verdict =
+        serde_json::from_slice(body).map_err(|error| invalid(&error.to_string()))?;
+    let Verdict::Interrupt(page) = &verdict else {
+        return Ok(verdict);
+    };
+    let is_good = |url: &str| url.len() <= URL_BYTES_MAX && is_protected(url);
+    let is_link = |link: &Link| link.url.split('#').next().is_some_and(is_good);
+    match page.kind {
+        _ if page.state.len() > STATE_BYTES_MAX => {
+            Err(invalid("`state` is longer than 1024 bytes"))
+        }
+        _ if page.links.len() > LINKS_MAX || !page.links.iter().all(is_link) => {
+            Err(invalid("`links` must be at most 10 HTTPS links"))
+        }
+        Kind::Redirect if !is_good(&page.url) => {
+            Err(invalid("`url` must be an HTTPS URL without a fragment"))
+        }
+        Kind::Message | Kind::Terms if page.text.is_empty() => Err(invalid("`text` is missing")),
+        _ => Ok(verdict),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_is_understood_in_full_or_not_at_all() {
+        for body in [
+            r#"{"result": "allow"}"#,
+            r#"{"result": "deny"}"#,
+            r#"{"result": "interrupt", "kind": "redirect", "url": "https://a.edu/?b=c"}"#,
+            r#"{"result": "interrupt", "kind": "terms", "text": "t", "links": [{"text": "a", "url": "https://a.edu/#b"}]}"#,
+        ] {
+            assert!(read_verdict(body.as_bytes()).is_ok(), "{body}");
+        }
+        for body in [
+            "",
+            "{}",
+            r#"{"result": "allow", "requireMfa": true}"#,
+            r#"{"result": "allow", "user": "root"}"#,
+            r#"{"result": "interrupt", "kind": "message"}"#,
+            r#"{"result": "interrupt", "kind": "message", "text": "t", "block": true}"#,
+            r#"{"result": "interrupt", "kind": "redirect", "url": "javascript:alert(1)"}"#,
+            r#"{"result": "interrupt", "kind": "terms", "text": "t", "links": [{"text": "a", "url": "data:,"}]}"#,
+        ] {
+            assert!(read_verdict(body.as_bytes()).is_err(), "{body}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The pages of the login hook. Its texts are plain text.
+
+use minijinja::value::Serde;
+use minijinja::{Value, context};
+
+use super::flow_fields;
+use crate::messages::{self, Texts};
+
+/// A page of the login hook.
+#[derive(Clone)]
+pub enum HookPage {
+    /// A message or terms.
+    Form(InterruptForm),
+    /// Takes the browser to this URL. It is a page, because `form-action` would block a redirect after a form.
+    Onward(String),
+    /// The hook denies access.
+    Denied {
+        /// Its reason; may be empty.
+        text: String,
+        /// By which the help desk finds the refusal.
+        reference: String,
+    },
+    /// The hook has given no verdict.
+    Failed {
+        /// By which the help desk finds the refusal.
+        reference: String,
+    },
+}
+
+/// A text with a button that goes on.
+#[derive(Clone)]
+pub struct InterruptForm {
+    /// Value of the hidden field `execution`.
+    pub execution: String,
+    /// Address of the form: `login` with the original query.
+    pub action: String,
+    /// Value of the hidden field `attempt`: the login that waits.
+    pub attempt: String,
+    /// Whether the button accepts the text.
+    pub is_terms: bool,
+    /// The heading; may be empty.
+    pub title: String,
+    /// Each line is a paragraph.
+    pub text: String,
+    /// The text and the URL of each link.
+    pub links: Vec<(String, String)>,
+}
+
+/// Without the state of the login.
+impl std::fmt::Debug for HookPage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("HookPage")
+    }
+}
+
+impl HookPage {
+    pub(super) fn context(&self, logout_url: &str, texts: &Texts) -> Value {
+        let (title, text) = match self {
+            Self::Form(form) if form.is_terms => ("hook_terms_title", form.text.as_str()),
+            Self::Form(form) => ("hook_message_title", form.text.as_str()),
+            Self::Onward(_) => ("hook_message_title", messages::text(texts, "hook_onward")),
+            Self::Denied { text, .. } if text.is_empty() => (
+                "hook_denied_title",
+                messages::text(texts, "hook_denied_text"),
+            ),
+            Self::Denied { text, .. } => ("hook_denied_title", text.as_str()),
+            Self::Failed { .. } => (
+                "hook_failed_title",
+                messages::text(texts, "hook_failed_text"),
+            ),
+        };
+        let (form, onward, reference) = match self {
+            Self::Form(form) => (Some(form), None, None),
+            Self::Onward(url) => (None, Some(url.as_str()), None),
+            Self::Denied { reference, .. } | Self::Failed { reference } => {
+                (None, None, Some(reference.as_str()))
+            }
+        };
+        let own_title = form
+            .map(|form| form.title.as_str())
+            .filter(|title| !title.is_empty());
+        let paragraphs: Vec<&str> = text
+            .lines()
+            .filter(|line| !line.trim().is_empty())
+            .collect();
+        let form = form.map_or(Value::from(()), |form| {
+            context! {
+                action => form.action.as_str(),
+                attempt => form.attempt.as_str(),
+                is_terms => form.is_terms,
+                links => Value::from(Serde(&form.links)),
+                flow_fields => Value::from_safe_string(flow_fields(&form.execution, "interrupt")),
+            }
+        });
+        context! {
+            title => own_title.unwrap_or(messages::text(texts, title)),
+            paragraphs => Value::from(Serde(&paragraphs)),
+            form,
+            onward,
+            reference,
+            logout_url,
+        }
+    }
+
+    /// One of each kind, to try a template.
+    pub(super) fn samples() -> [Self; 4] {
+        let form = InterruptForm {
+            execution: "AAAA_-sample".into(),
+            action: "login?service=x".into(),
+            attempt: "TST-1-sample".into(),
+            is_terms: true,
+            title: String::new(),
+            text: "Use the network with care.".into(),
+            links: vec![("Policy".into(), "https://id.example.edu/policy".into())],
+        };
+        let reference = || "1234-5678".to_owned();
+        [
+            Self::Form(form),
+            Self::Onward("https://id.example.edu/".into()),
+            Self::Denied {
+                text: String::new(),
+                reference: reference(),
+            },
+            Self::Failed {
+                reference: reference(),
+            },
+        ]
+    }
+}
