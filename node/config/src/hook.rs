@@ -2,7 +2,7 @@
 
 use super::Config;
 use super::schema::{Reader, section};
-use super::types::Period;
+use super::types::{HookProtocol, Period};
 use super::upstream::is_protected;
 use super::value::Secret;
 
@@ -13,7 +13,10 @@ section! {
         /// HTTPS URL to which Castor posts each login. If unset, there is no hook. Users whose session
         /// is older than the hook must log in again.
         url: Option<String> = "", Reload;
-        /// Secret that Castor sends to the hook as a bearer token. At least 16 characters.
+        /// Protocol of the endpoint: Castor's own, or [one of Apereo CAS](../operating/hook.md#endpoints-for-apereo-cas).
+        protocol: HookProtocol = "castor", Reload;
+        /// Secret that Castor sends to the hook as a bearer token. At least 16 characters. With a
+        /// protocol of Apereo CAS, it is `user:password` for Basic authentication.
         secret: Option<Secret> = "", Reload;
         /// Maximum duration of a call, including the connection and the whole response.
         timeout: Period = "2s" in "100ms"..="10s", Reload;
@@ -59,6 +62,12 @@ impl Hook {
             reader.note_key(
                 "hook.services",
                 "must list ids of service definitions, or `*`",
+            );
+        }
+        if self.protocol == HookProtocol::ApereoAccess && self.services.is_empty() {
+            reader.note_key(
+                "hook.services",
+                "must list the services whose access the endpoint decides",
             );
         }
         let is_listed = |name: &String| {

@@ -315,6 +315,20 @@ words! {
 }
 
 words! {
+    /// What the endpoint of the login hook speaks.
+    pub enum HookProtocol expected "one of \"castor\", \"apereo-interrupt\", \"apereo-attributes\", \"apereo-access\"" {
+        /// Castor's own protocol.
+        Castor = "castor",
+        /// The REST interrupt of Apereo CAS.
+        ApereoInterrupt = "apereo-interrupt",
+        /// Its REST attribute repository.
+        ApereoAttributes = "apereo-attributes",
+        /// Its remote endpoint access strategy.
+        ApereoAccess = "apereo-access",
+    }
+}
+
+words! {
     /// The `SameSite` attribute of Castor's cookies.
     pub enum SameSite expected "one of \"none\", \"lax\", \"strict\"" {
         /// Sent with every request, also from a frame in another site.

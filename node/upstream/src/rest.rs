@@ -129,7 +129,7 @@ fn read_user(body: &[u8]) -> Option<Principal> {
     })
 }
 
-fn read_values(values: &Value) -> Option<Vec<String>> {
+pub(crate) fn read_values(values: &Value) -> Option<Vec<String>> {
     match without_java_type(values) {
         Value::Null => Some(Vec::new()),
         Value::String(text) => Some(vec![text.clone()]),

@@ -82,6 +82,10 @@ actions! {
     AccountOutsideHours = "ACCOUNT_OUTSIDE_HOURS",
     /// Accompanies `AUTHENTICATION_FAILED`: login is not allowed from this place.
     AccountNotHere = "ACCOUNT_NOT_HERE",
+    /// A user confirmed a message, accepted terms or returned from a redirect of the [login hook](../operating/hook.md). `what` says which.
+    HookInterruptCompleted = "HOOK_INTERRUPT_COMPLETED",
+    /// An optional login hook failed, and the login continued. `what` has the cause.
+    HookBypassed = "HOOK_BYPASSED",
     /// A user changed their password at login.
     PasswordChanged = "PASSWORD_CHANGED",
     /// The new password was rejected. `what` has the reason.

@@ -3,9 +3,16 @@
 use std::time::Duration;
 
 use castor_config::Period;
+use castor_ops::outbound::Trust;
+use castor_sso::gate::{HOOK_KNOWN_AS, KNOWN_AS};
 use serde_json::{Value, json};
 
+use super::logins::Entry;
+use super::outputs::Outcome;
+use super::table::{Login, Output, Rule};
+use super::world::{PROXY, Service, World};
 use crate::factors::{CASUSER, give_app};
+use crate::util::cluster::until;
 use crate::util::hook::Hook;
 use crate::util::scene::between;
 use crate::util::sites::{browser, hidden, open_as};
@@ -31,7 +38,15 @@ const AT_LIBRARY: &str = "/cas/login?service=https://library.example.edu/";
 async fn start(size: usize, more: &[(&'static str, &'static str)]) -> (Cluster, Hook) {
     let hook = Hook::start().await;
     let options = Options {
-        set: [hook.settings(), vec![("http.rest", "true")], more.to_vec()].concat(),
+        set: [
+            hook.settings(),
+            vec![
+                ("http.rest", "true"),
+                ("http.public_url", "https://sso.example.edu/cas"),
+            ],
+            more.to_vec(),
+        ]
+        .concat(),
         services: vec![VAULT, LIBRARY],
         documents: size == 1,
         ..Options::default()
@@ -322,6 +337,97 @@ async fn a_denial_has_a_text_and_a_session_that_missed_the_hook_opens_nothing() 
                 .status,
             401,
             "{path}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_hook_holds_for_every_login_method_and_output() {
+    let hook = Hook::start().await;
+    let options = Options {
+        set: [hook.settings(), vec![("hook.attributes", "room")]].concat(),
+        ..Options::default()
+    };
+    let (world, cas) = (
+        World::start_with(options).await,
+        tempfile::NamedTempFile::new().unwrap(),
+    );
+    std::fs::write(
+        cas.path(),
+        world.duo.ca() + &world.callback.ca() + &hook.ca(),
+    )
+    .unwrap();
+    for node in world.nodes() {
+        node.sso
+            .outbound
+            .set_trust(Trust::load(Some(cas.path())).unwrap());
+    }
+    for login in Login::ALL.iter().copied() {
+        hook.answers(allow());
+        let mut user = world.enrol("user", login, &Entry::operator()).await;
+        hook.answers(json!({ "result": "deny" }));
+        let calls = hook.requests().len();
+        world.begin_login(&mut user).await;
+        world.finish_login(&mut user).await;
+        for output in Rule::AccountCheck.outputs(login) {
+            let outcome = world.try_output(&mut user, output, Service::Open).await;
+            assert_eq!(outcome, Outcome::Denied, "{login:?} to {output:?}");
+        }
+        assert!(hook.requests().len() > calls, "{login:?}");
+    }
+
+    // The login is allowed, and each service is denied.
+    hook.follows(|request| {
+        let is_allowed = request["event"] == "login" || request["service"]["url"] == PROXY;
+        Some(match is_allowed {
+            true => json!({ "result": "allow", "attributes": { "room": ["attic"] } }),
+            false => json!({ "result": "deny" }),
+        })
+    });
+    for login in [Login::Password, Login::Rest, Login::Ecp] {
+        world.configure(|config| config.hook.services.clear());
+        let mut user = world.log_in("other", login, &Entry::operator()).await;
+        world.configure(|config| config.hook.services = vec!["*".to_owned()]);
+        for output in Rule::AccountCheck.outputs(login) {
+            let outcome = world.try_output(&mut user, output, Service::Staff).await;
+            let is_site = matches!(output, Output::Console | Output::Account);
+            assert_eq!(
+                outcome.is_granted(),
+                is_site,
+                "{login:?} to {output:?}: {outcome:?}"
+            );
+        }
+    }
+
+    // A node that does not know the hook would grant roles for its attributes.
+    world.configure(|config| config.hook.services.clear());
+    for is_known in [true, false] {
+        if !is_known {
+            world
+                .nodes()
+                .iter()
+                .for_each(|node| node.tickets.reads(&[KNOWN_AS]));
+        }
+        let is_told = || {
+            world
+                .nodes()
+                .iter()
+                .all(|node| node.tickets.is_read_by_all(HOOK_KNOWN_AS) == is_known)
+        };
+        until("the nodes know each other's release", is_told).await;
+        let mut user = world
+            .log_in(
+                &format!("known{is_known}"),
+                Login::Password,
+                &Entry::operator(),
+            )
+            .await;
+        let outcome = world
+            .try_output(&mut user, Output::Cas, Service::Open)
+            .await;
+        assert!(
+            outcome.is_granted() && outcome.lacks(&["attic"]) != is_known,
+            "{outcome:?}"
         );
     }
 }

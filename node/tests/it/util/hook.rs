@@ -89,8 +89,12 @@ impl Hook {
             ("hook.url", self.url),
             ("hook.secret_file", secret.leak()),
             ("hook.timeout", "10s"),
-            ("http.public_url", "https://sso.example.edu/cas"),
         ]
+    }
+
+    /// The certificate of its CA.
+    pub(crate) fn ca(&self) -> String {
+        std::fs::read_to_string(self.folder.path().join("ca.pem")).unwrap()
     }
 
     pub(crate) fn is_trusted_by(&self, cluster: &Cluster) {

@@ -223,10 +223,11 @@ fn read(path: &Path) -> Vec<u8> {
 }
 
 /// Sections that the last release does not know, each with the key without which it does nothing.
-const SWITCHED: [(&str, &str); 4] = [
+const SWITCHED: [(&str, &str); 5] = [
     ("authn.rest.", "authn.rest.url"),
     ("authn.sql", "authn.sql"),
     ("factors.duo.", "factors.duo.host"),
+    ("hook.", "hook.url"),
     ("passkeys.", "passkeys.allowed"),
 ];
 

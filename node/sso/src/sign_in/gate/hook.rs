@@ -176,7 +176,7 @@ async fn apply_verdict<'a>(
                 return Err(HookStop::Failed(error.to_string()));
             }
             let what = format!("continued without the optional login hook: {error}");
-            context.audit(Action::AuthenticationEventTriggered, Some(&user.id), what);
+            context.audit(Action::HookBypassed, Some(&user.id), what);
             (None, false)
         }
     };

@@ -361,7 +361,7 @@ impl RequestContext<'_> {
             Kind::Terms => "accepted the terms of the login hook",
             Kind::Redirect => "returned from a redirect of the login hook",
         };
-        self.audit(Action::AuthenticationEventTriggered, Some(&user.id), what);
+        self.audit(Action::HookInterruptCompleted, Some(&user.id), what);
     }
 
     /// Removes what binds interrupted logins to this browser, since the user leaves it.

@@ -3,17 +3,24 @@
 //! A response that is not understood in full is a failure, so that a misspelled demand lets nobody in. What a verdict means for a
 //! login is decided by the gate.
 
+mod apereo;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use castor_config::Hook;
+use castor_config::types::HookProtocol;
 use castor_config::upstream::is_protected;
+use castor_config::value::Secret;
 use castor_ops::outbound::{CallError, Outbound, OutboundRequest, Posted, Purpose, Reach, Target};
 use castor_proto::ticket::Principal;
 use castor_services::RegisteredService;
 use castor_services::authentication::{Authentication, AuthenticationMut, Method, is_mark};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -172,28 +179,46 @@ pub async fn call(
     hook: &Hook,
     question: Question<'_>,
 ) -> Result<Verdict, HookError> {
-    let secret = hook.secret.as_ref().map_or("", |secret| secret.reveal());
-    let mut bearer = HeaderValue::try_from(["Bearer ", secret].concat())
+    let secret = hook.secret.as_ref().map(Secret::reveal).unwrap_or_default();
+    let base = hook.url.as_deref().unwrap_or_default();
+    let (url, authorization, posted) = match hook.protocol {
+        HookProtocol::Castor => {
+            let posted = Posted {
+                media_type: "application/json",
+                content: question.to_json().to_string().into(),
+            };
+            (base.to_owned(), format!("Bearer {secret}"), Some(posted))
+        }
+        other => match apereo::url(other, base, question) {
+            Some(url) => (url, format!("Basic {}", STANDARD.encode(secret)), None),
+            None => return Ok(Verdict::ALLOW),
+        },
+    };
+    let mut authorization = HeaderValue::try_from(authorization)
         .map_err(|_| CallError::Url("hook.secret is not valid in a header"))?;
-    bearer.set_sensitive(true);
+    authorization.set_sensitive(true);
+    let mut headers = HeaderMap::from_iter([(header::AUTHORIZATION, authorization)]);
+    if let Some(languages) = question
+        .languages
+        .and_then(|text| HeaderValue::try_from(text).ok())
+    {
+        headers.insert(header::ACCEPT_LANGUAGE, languages);
+    }
     let request = OutboundRequest {
         purpose: Purpose::Hook,
-        target: Target::parse(hook.url.as_deref().unwrap_or_default())?,
+        target: Target::parse(&url)?,
         reach: Reach::Named,
         // The configuration allows plain HTTP only to this host.
         plain: true,
-        posted: Some(Posted {
-            media_type: "application/json",
-            content: question.to_json().to_string().into(),
-        }),
+        posted,
         answer_max: ANSWER_BYTES_MAX,
     };
-    let headers = HeaderMap::from_iter([(header::AUTHORIZATION, bearer)]);
     let answer = outbound.download(request, headers, None).await?;
-    match answer.status {
-        StatusCode::OK => read_verdict(&answer.body),
-        other => Err(HookError::Status(other)),
-    }
+    check_page(match (hook.protocol, answer.status) {
+        (HookProtocol::Castor, StatusCode::OK) => parse(&answer.body)?,
+        (HookProtocol::Castor, other) => return Err(HookError::Status(other)),
+        (other, _) => apereo::read(other, &answer)?,
+    })
 }
 
 /// Adds the attributes that `hook.attributes` permits. Without `given`, they are unknown.
@@ -209,6 +234,13 @@ pub fn add_attributes(
         });
         AuthenticationMut::of(user).add_hook_attribute(name, values);
     }
+}
+
+impl Verdict {
+    const ALLOW: Self = Self::Allow {
+        attributes: BTreeMap::new(),
+        require_mfa: false,
+    };
 }
 
 impl Question<'_> {
@@ -255,10 +287,15 @@ impl Question<'_> {
     }
 }
 
-fn read_verdict(body: &[u8]) -> Result<Verdict, HookError> {
-    let invalid = |says: &str| HookError::Invalid(says.chars().take(QUOTE_CHARS_MAX).collect());
-    let verdict: Verdict =
-        serde_json::from_slice(body).map_err(|error| invalid(&error.to_string()))?;
+fn invalid(says: &str) -> HookError {
+    HookError::Invalid(says.chars().take(QUOTE_CHARS_MAX).collect())
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, HookError> {
+    serde_json::from_slice(body).map_err(|error| invalid(&error.to_string()))
+}
+
+fn check_page(verdict: Verdict) -> Result<Verdict, HookError> {
     let Verdict::Interrupt(page) = &verdict else {
         return Ok(verdict);
     };
@@ -291,7 +328,10 @@ mod tests {
             r#"{"result": "interrupt", "kind": "redirect", "url": "https://a.edu/?b=c"}"#,
             r#"{"result": "interrupt", "kind": "terms", "text": "t", "links": [{"text": "a", "url": "https://a.edu/#b"}]}"#,
         ] {
-            assert!(read_verdict(body.as_bytes()).is_ok(), "{body}");
+            assert!(
+                parse(body.as_bytes()).and_then(check_page).is_ok(),
+                "{body}"
+            );
         }
         for body in [
             "",
@@ -303,7 +343,10 @@ mod tests {
             r#"{"result": "interrupt", "kind": "redirect", "url": "javascript:alert(1)"}"#,
             r#"{"result": "interrupt", "kind": "terms", "text": "t", "links": [{"text": "a", "url": "data:,"}]}"#,
         ] {
-            assert!(read_verdict(body.as_bytes()).is_err(), "{body}");
+            assert!(
+                parse(body.as_bytes()).and_then(check_page).is_err(),
+                "{body}"
+            );
         }
     }
 }
