@@ -196,8 +196,8 @@ reasons! {
         "An access rule needs an attribute whose values were not all available at login. Ask the \
          user to log in again. If that does not help, see the cause in the details.",
     HookDenied = "hook_denied":
-        "The login hook has denied access. The details have its text. An administrator can call the \
-         hook with `castor accounts test NAME --service URL`.",
+        "The login hook has denied access. Those who run the hook know the reason, and the \
+         user has seen its text.",
     HookInterrupt = "hook_interrupt":
         "The login hook has shown a message, terms or another page, and the login waits for the \
          user. A client without a browser is refused; the user should log in with a browser first.",
