@@ -18,7 +18,7 @@ const FUEL: u64 = 100_000;
 /// The body of emails, and the only template that is not HTML.
 pub(crate) const MAIL: &str = "mail.txt";
 
-const BUILT_IN: [(&str, &str); 26] = [
+const BUILT_IN: [(&str, &str); 27] = [
     (MAIL, include_str!("../templates/mail.txt")),
     ("base.html", include_str!("../templates/base.html")),
     ("facts.html", include_str!("../templates/facts.html")),

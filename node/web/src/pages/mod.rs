@@ -8,8 +8,8 @@ mod consent;
 mod device;
 mod duo;
 mod factor;
-mod mail;
 mod hook;
+mod mail;
 mod passkey;
 mod password;
 mod rehearsal;
@@ -34,8 +34,8 @@ pub use duo::{DuoFailure, DuoPage, DuoRetry};
 pub use factor::{
     FactorFailure, FactorField, FactorNotice, FactorNoticePage, FactorPage, NewCodes, Part,
 };
-pub use mail::Mail;
 pub use hook::{HookPage, InterruptForm};
+pub use mail::Mail;
 pub use passkey::{PasskeyFailure, PasskeyPart};
 pub use password::{ExpiringPage, NewPasswordPage, NotTaken, PasswordEnd};
 pub(super) use rehearsal::rehearse;
