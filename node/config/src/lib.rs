@@ -244,6 +244,11 @@ impl Config {
         self.hook.check(reader, self);
         self.web.notice.check(reader);
         let public_url = self.http.public_url.as_ref();
+        let is_without_account = |idp: &upstream::Upstream| idp.account == upstream::Account::None;
+        if self.authn.rest.url.is_some() && self.authn.upstream.0.iter().any(is_without_account) {
+            let says = "cannot be used with an IdP that has account = \"none\", because Castor cannot ask whether a name is taken";
+            reader.note_key("authn.rest.url", says);
+        }
         if public_url.is_none() && !self.authn.upstream.0.is_empty() {
             let says = "must be set, because the IdPs in authn.upstream redirect users back to it";
             reader.note_key("http.public_url", says);

@@ -310,6 +310,7 @@ async fn look(directory: Source<'_>, people: &Users) -> Option<Look> {
             // The name has a new owner.
             Ok(Presence::Active(Identity::Id(id))) if !ids.is_empty() && !ids.contains(&id) => {
                 look.missing.insert(name.clone());
+                look.shows_people |= matches!(directory, Source::Database(_));
             }
             Ok(Presence::Active(_)) => look.there = Some(name.clone()),
             Err(error) => {
@@ -324,7 +325,8 @@ async fn look(directory: Source<'_>, people: &Users) -> Option<Look> {
             }
         }
     }
-    look.shows_people = look.there.is_some()
+    look.shows_people = look.shows_people
+        || look.there.is_some()
         || !look.disabled.is_empty()
         || !look.missing.is_empty() && directory.has_users().await;
     Some(look)

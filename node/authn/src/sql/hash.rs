@@ -117,15 +117,19 @@ impl ForeignHash {
     }
 }
 
+/// Each round of SHA-crypt hashes the password again, so its length multiplies the cost.
+const SHA_CRYPT_PASSWORD_MAX: usize = 128;
+
 impl Verifier for ForeignHash {
     fn verify_in(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
         let mut out = Zeroizing::new(vec![0; self.expected.len()]);
         let is_computed = match &self.function {
             Function::Bcrypt(text) => return bcrypt::verify(password, text).unwrap_or(false),
             Function::ShaCrypt(text) => {
-                return ShaCrypt::default()
-                    .verify_password(password, text.as_str())
-                    .is_ok();
+                return password.len() <= SHA_CRYPT_PASSWORD_MAX
+                    && ShaCrypt::default()
+                        .verify_password(password, text.as_str())
+                        .is_ok();
             }
             Function::Argon2(algorithm, version, params) => {
                 memory.resize(params.block_count(), Block::default());

@@ -19,7 +19,7 @@ use super::credential::USERNAME_MAX;
 use super::in_force::interned;
 use super::ldap::renamed;
 use super::password::HashPool;
-use super::spelling::{self, composed};
+use super::spelling::{self, composed, folded};
 use super::{
     AccountDetails, Authenticator, BoxFuture, Credential, Identity, Rejection, Trace, Verdict,
 };
@@ -98,12 +98,23 @@ impl SqlAuthenticator {
             id: composed(name).into_owned(),
             attributes: Attributes::new(),
         };
-        let rows = self
+        let mut rows = self
             .database
             .fetch(&self.database.values(&user).unwrap_or_default())
             .await?;
         if rows.len() >= ROWS_MAX {
             return Err(format!("the query returns {ROWS_MAX} rows or more for one user").into());
+        }
+        // Another user's email column must not capture a name.
+        let has_name = |row: &Attributes| {
+            values_of(row, &self.settings.user_column).is_ok_and(|names| {
+                names
+                    .first()
+                    .is_some_and(|one| composed(one.trim()) == user.id)
+            })
+        };
+        if rows.iter().any(has_name) {
+            rows.retain(has_name);
         }
         let account =
             self.read_account(rows.first().ok_or(Miss::Rejected(Rejection::UnknownUser))?)?;
@@ -269,6 +280,12 @@ impl Authenticator for SqlAuthenticator {
                 Verdict::Unavailable(_) => None,
                 verdict => Some(verdict != Verdict::Rejected(Rejection::UnknownUser)),
             }
+        })
+    }
+
+    fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async move {
+            Some(self.knows(username).await? || self.knows(&folded(username)).await?)
         })
     }
 
