@@ -11,7 +11,7 @@ use crate::validation::short;
 use castor_cluster::tickets::TicketError;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::service_url::ServiceUrl;
-use castor_sso::gate::{self, Denial, Destination, ProxyGrant};
+use castor_sso::gate::{self, Denial, Destination, HookStop, ProxyGrant};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
 use castor_web::form::Form;
 
@@ -92,7 +92,9 @@ async fn exchange(
 fn to_outcome(denial: &Denial) -> ProxyOutcome {
     match denial {
         Denial::Cluster(TicketError::SessionEnded) => ProxyOutcome::not_recognized(),
-        Denial::Cluster(_) => ProxyOutcome::undecided().because(denial.to_string()),
+        Denial::Cluster(_) | Denial::Hook(HookStop::Failed(_)) => {
+            ProxyOutcome::undecided().because(denial.to_string())
+        }
         Denial::NotPermitted(_) => ProxyOutcome::may_not_proxy(),
         Denial::GenerationEnded => ProxyOutcome::may_not_proxy().because(denial.to_string()),
         _ => ProxyOutcome::unauthorized(denial.reason()).because(denial.to_string()),

@@ -21,7 +21,7 @@ use crate::checks::refuse_message;
 use crate::checks::{CheckedRequest, ReceivedRequest, sender};
 use crate::single_sign_on::malformed;
 use castor_cluster::tickets::TicketError;
-use castor_sso::gate::{self, Denial, ProgramCredentials, ProgramLoginError};
+use castor_sso::gate::{self, Denial, HookStop, ProgramCredentials, ProgramLoginError};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, set_retry_after};
 use castor_sso::sign_in::target::LoginRefusal;
 use castor_web::form::read_body;
@@ -122,6 +122,7 @@ impl SamlResponder {
         {
             Ok(authorized) => return self.response(context, &authorized).map_err(|_| failed()),
             Err(Denial::Cluster(error)) => return Err(no_ticket(error)),
+            Err(Denial::Hook(HookStop::Failed(_))) => return Err(busy()),
             Err(Denial::FactorMissing(_)) => Detail::NoAuthnContext,
             Err(_) => Detail::RequestDenied,
         };
