@@ -15,6 +15,8 @@ mod filter;
 mod provider;
 mod username;
 
+use std::borrow::Cow;
+
 use castor_api::decisions::{Decision, Rule};
 use castor_proto::ticket::Principal;
 
@@ -25,7 +27,7 @@ pub use provider::{CATEGORY, Condition, Provider};
 pub use username::{Encoding, PersistentId, UsernameCase, UsernameProvider, UsernameSource};
 
 use super::attributes::{self, Attributes};
-use super::authentication::{Authentication, is_hidden};
+use super::authentication::{Authentication, is_hidden, without_hook_attributes};
 use super::key::EncryptingKey;
 use super::official::{is_same, official, plain};
 use super::oidc::ScopeClaims;
@@ -471,6 +473,28 @@ impl AttributeRelease {
         (released, decided)
     }
 
+    /// The user name at an application, which gets the attributes in `released`.
+    fn user_name(
+        &self,
+        username: &UsernameProvider,
+        asked: Recipient<'_>,
+        released: &Attributes,
+    ) -> Option<String> {
+        let Cow::Owned(account) = without_hook_attributes(asked.principal) else {
+            return username.name(asked.principal, released, asked.service, asked.key);
+        };
+        // *Security*: the login hook must not choose the name, not even through an attribute that a policy renames.
+        let all = asked
+            .provider
+            .map(|provider| computed::complete(&account, provider, username.generator()).0);
+        let recipient = Recipient {
+            principal: &account,
+            ..asked
+        };
+        let (released, _) = self.apply(all.as_ref().unwrap_or(&account.attributes), recipient);
+        username.name(&account, &released, asked.service, asked.key)
+    }
+
     /// What an application learns about a principal. It is named by its URL without `;jsessionid`, or its entity id. Attributes
     /// with the name of a protocol element are never released. `None` when there is no user name for this principal.
     pub(super) fn to(
@@ -494,7 +518,7 @@ impl AttributeRelease {
             .as_ref()
             .map_or(&principal.attributes, |(all, _)| all);
         let (mut attributes, mut decided) = self.apply(own, asked);
-        let user = username.name(principal, &attributes, service, key)?;
+        let user = self.user_name(username, asked, &attributes)?;
         let names_user = |policy: &ReleasePolicy| policy.principal_id_attribute.is_some();
         if self.policies.iter().any(names_user) {
             let user = Some(user.as_str());

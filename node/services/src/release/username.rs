@@ -142,8 +142,11 @@ impl UsernameProvider {
     /// Whether it makes pseudonyms of an attribute that this person does not have.
     pub fn lacks_source(&self, principal: &Principal) -> bool {
         let attribute = self.generator().and_then(|one| one.attribute.as_ref());
-        let value = attribute.map(|name| first(&principal.attributes, name).unwrap_or_default());
-        value.is_some_and(|value| value.trim().is_empty())
+        attribute.is_some_and(|name| {
+            let account = crate::authentication::without_hook_attributes(principal);
+            let value = first(&account.attributes, name).unwrap_or_default();
+            value.trim().is_empty()
+        })
     }
 
     /// The user name. An attribute is taken as it is released, or otherwise as the person has it.

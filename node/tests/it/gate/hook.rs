@@ -33,6 +33,12 @@ const LIBRARY: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredServic
     "attributeReleasePolicy": {"@class": "org.apereo.cas.services.ReturnAllAttributeReleasePolicy"},
     "accessStrategy": {"@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy",
       "rejectedAttributes": {"@class": "java.util.HashMap", "hold": ["java.util.HashSet", ["yes"]]}}}"#;
+/// Takes the user name from `alias`.
+const WIKI: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService", "id": 12, "name": "Wiki",
+    "serviceId": "^https://wiki\\.example\\.edu/.*",
+    "attributeReleasePolicy": {"@class": "org.apereo.cas.services.ReturnAllAttributeReleasePolicy"},
+    "usernameAttributeProvider": {"@class": "org.apereo.cas.services.PrincipalAttributeRegisteredServiceUsernameProvider",
+      "usernameAttribute": "alias"}}"#;
 const AT_LIBRARY: &str = "/cas/login?service=https://library.example.edu/";
 
 async fn start(size: usize, more: &[(&'static str, &'static str)]) -> (Cluster, Hook) {
@@ -47,7 +53,7 @@ async fn start(size: usize, more: &[(&'static str, &'static str)]) -> (Cluster, 
             more.to_vec(),
         ]
         .concat(),
-        services: vec![VAULT, LIBRARY],
+        services: vec![VAULT, LIBRARY, WIKI],
         documents: size == 1,
         ..Options::default()
     };
@@ -429,5 +435,21 @@ async fn a_hook_holds_for_every_login_method_and_output() {
             outcome.is_granted() && outcome.lacks(&["attic"]) != is_known,
             "{outcome:?}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_hook_cannot_choose_the_user_name_at_a_service() {
+    let (cluster, hook) = start(1, &[("hook.attributes", "alias")]).await;
+    hook.answers(json!({ "result": "allow", "attributes": { "alias": ["professor"] } }));
+    let (router, wiki) = (&cluster.nodes[0].router, "https://wiki.example.edu/");
+
+    let answer = browser()
+        .sign_in(router, &format!("/cas/login?service={wiki}"))
+        .await;
+
+    let released = validate(&cluster, 0, wiki, &answer).await;
+    for part in ["<cas:user>casuser<", "<cas:alias>professor<"] {
+        assert!(released.contains(part), "{part}: {released}");
     }
 }
