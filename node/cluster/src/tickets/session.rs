@@ -200,6 +200,14 @@ impl Tickets {
             .max(session.created)
     }
 
+    /// The user of a session as it was stored, with factors that have expired since.
+    pub fn stored_principal(&self, key: TicketKey) -> Option<Principal> {
+        match self.handle.store().find(&key)?.body.payload {
+            Payload::Tgt(tgt) => Some(tgt.principal),
+            _ => None,
+        }
+    }
+
     /// The user name of a session, also of one that has ended a short while ago.
     pub fn owner_of(&self, key: TicketKey) -> Option<String> {
         match self.handle.store().find(&key)?.body.payload {

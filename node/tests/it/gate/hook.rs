@@ -11,7 +11,7 @@ use super::logins::Entry;
 use super::outputs::Outcome;
 use super::table::{Login, Output, Rule};
 use super::world::{PROXY, Service, World};
-use crate::factors::{CASUSER, give_app};
+use crate::factors::{CASUSER, answer_login, give_app};
 use crate::util::cluster::until;
 use crate::util::hook::Hook;
 use crate::util::scene::between;
@@ -452,4 +452,51 @@ async fn a_hook_cannot_choose_the_user_name_at_a_service() {
     for part in ["<cas:user>casuser<", "<cas:alias>professor<"] {
         assert!(released.contains(part), "{part}: {released}");
     }
+}
+
+/// Logs in at the vault with password and code.
+async fn with_both_factors(user: &mut Browser, cluster: &Cluster) -> Answer {
+    let (node, login) = (
+        &cluster.nodes[0],
+        "/cas/login?service=https://vault.example.edu/",
+    );
+    let code = give_app(node, "casuser", "phone").await.code();
+    let page = user.sign_in(&node.router, login).await;
+    let fields = [
+        ("_eventId", "factor"),
+        ("attempt", hidden(&page, "<form", "attempt")),
+        ("code", code.as_str()),
+    ];
+    answer_login(user, node, (login, &page), &fields).await
+}
+
+#[tokio::test]
+async fn a_visit_spares_the_call_neither_after_a_new_login_nor_after_the_factor_has_expired() {
+    let (cluster, hook) = start(1, &[("hook.services", "1")]).await;
+    let node = &cluster.nodes[0];
+    hook.follows(|request| {
+        Some(json!({ "result": "allow", "require_mfa": request["event"] == "service" }))
+    });
+    let (mut user, mut other) = (browser(), browser());
+    assert!(
+        with_both_factors(&mut user, &cluster)
+            .await
+            .ticket()
+            .is_some()
+    );
+    assert!(user.get(&node.router, LOGIN).await.ticket().is_some());
+    node.reconfigure(|config| config.factors.counts_for = Period(Duration::from_millis(1)));
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    let page = user.get(&node.router, LOGIN).await;
+    assert!(page.body.contains("name=\"attempt\""), "{page:?}");
+
+    hook.answers(allow());
+    other.sign_in(&node.router, "/cas/login").await;
+    assert!(other.get(&node.router, LOGIN).await.ticket().is_some());
+    // The visit must not have the millisecond of the next session.
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    let renew = format!("{AT_LIBRARY}&renew=true");
+    assert!(other.sign_in(&node.router, &renew).await.ticket().is_some());
+    hook.answers(json!({ "result": "deny" }));
+    assert_eq!(other.get(&node.router, LOGIN).await.status, 403);
 }

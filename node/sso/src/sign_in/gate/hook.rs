@@ -2,11 +2,12 @@
 //!
 //! A verdict is kept as marks of the user, so that validation never calls the hook. A session without the mark opens nothing.
 
-use castor_proto::ticket::{Principal, TicketKey};
+use castor_proto::ticket::{Principal, TicketKind};
 use http::header::ACCEPT_LANGUAGE;
 
 use super::{Denial, Destination, fit_into_session};
 use crate::sign_in::request::RequestContext;
+use castor_cluster::tickets::Session;
 use castor_config::boxed;
 use castor_ops::audit::Action;
 use castor_services::RegisteredService;
@@ -15,6 +16,8 @@ use castor_upstream::hook::{self, Event, Interrupt, Question, Resumed, Verdict};
 
 /// What nodes announce that know the hook.
 pub const HOOK_KNOWN_AS: &str = "hook";
+/// A ticket may be stamped this long after its factor was checked.
+const ISSUE_MS: u64 = 60_000;
 
 /// Why the hook does not let a user go on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -104,17 +107,37 @@ pub(in crate::sign_in) async fn pass_hook(
 /// Whether the hook must be called before a session gets a ticket for a service.
 pub(super) fn is_first_ticket(
     context: &RequestContext<'_>,
-    user: &Principal,
-    session: TicketKey,
+    session: &Session,
     service: &RegisteredService,
 ) -> bool {
-    let has_visited = || {
-        let visits = context.sso.tickets.visited(session);
-        visits
-            .iter()
-            .any(|(key, used)| used.key(service.id) == *key)
+    next_hook_event(context, &session.tgt.principal, Some(service)).is_some()
+        && !has_visited(context, session, service)
+}
+
+/// Whether a visit shows that the hook has allowed the service for this login, with the factor that counts now.
+fn has_visited(
+    context: &RequestContext<'_>,
+    session: &Session,
+    service: &RegisteredService,
+) -> bool {
+    let (config, tickets) = (context.sso.config.load(), &context.sso.tickets);
+    let Some(user) = tickets.stored_principal(session.key()) else {
+        return false;
     };
-    next_hook_event(context, user, Some(service)).is_some() && !has_visited()
+    let login = Authentication::of(&user);
+    let verified = login.factor_time().unwrap_or(session.created);
+    let is_old_at = |time: u64| config.factors.are_old(time.saturating_sub(verified));
+    let has_expired = login.has_factor_or_waiver() && is_old_at(tickets.now());
+    let visits = tickets.visited(session.key());
+    visits.iter().any(|(key, used)| {
+        // The hook may have required the factor. An expired one still gets a proxy ticket.
+        let was_without_factor = is_old_at(used.stamp.saturating_sub(ISSUE_MS))
+            && !used.ticket.starts_with(TicketKind::Pt.prefix());
+        // Earlier visits are inherited from a session that this one has replaced.
+        used.key(service.id) == *key
+            && used.stamp >= session.created
+            && (!has_expired || was_without_factor)
+    })
 }
 
 /// Calls the hook before such a ticket. The caller records a refusal.

@@ -98,12 +98,7 @@ impl ProxyGrant {
         if !accepts_session(context, login, to.service) {
             return Err(Denial::LoginRequired);
         }
-        if is_first_ticket(
-            context,
-            &login.tgt.principal,
-            self.origin.current,
-            to.service,
-        ) {
+        if is_first_ticket(context, login, to.service) {
             let call = HookCall::new(Event::Service, &login.tgt.handler, Some(to));
             Box::pin(check_first_ticket(context, &login.tgt.principal, call)).await?;
         }

@@ -98,7 +98,7 @@ pub(in crate::sign_in) async fn issue_service_ticket<'a>(
     } = request;
     let user = session.tgt.principal.id.as_str();
     let authorized = authorize_user(context, session, to)?;
-    if is_first_ticket(context, &session.tgt.principal, session.key(), to.service) {
+    if is_first_ticket(context, session, to.service) {
         let call = HookCall {
             is_browser: context.client.program.is_none(),
             resumed,
