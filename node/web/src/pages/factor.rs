@@ -194,7 +194,7 @@ impl FactorPage {
 }
 
 /// What people should know about their second factor.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum FactorNotice {
     /// They have none, and will need one.
     Soon {

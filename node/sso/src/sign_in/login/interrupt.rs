@@ -12,7 +12,7 @@ use http::{HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use super::attempt::digest;
-use super::let_in::{Authenticated, Wishes};
+use super::let_in::{Authenticated, PageBefore, Wishes};
 use super::{LoginRequest, action};
 use crate::sign_in::gate::{HookCall, HookStop, ServiceTicketRequest, next_hook_event, pass_hook};
 use crate::sign_in::request::{RequestContext, set_cookie};
@@ -74,6 +74,7 @@ struct WaitingUser {
     remember_me: bool,
     warn: bool,
     steps_up: bool,
+    told: Option<PageBefore>,
 }
 
 impl RequestContext<'_> {
@@ -103,6 +104,7 @@ impl RequestContext<'_> {
                     remember_me: known.wishes.remember_me,
                     warn: known.wishes.warn,
                     steps_up: known.earlier.is_some(),
+                    told: known.told,
                 });
                 return self
                     .stop_by_hook(asked, &stop, waiting, before.as_ref())
@@ -351,6 +353,7 @@ impl RequestContext<'_> {
         Some(Authenticated {
             is_account_checked: false,
             earlier,
+            told: user.told,
             ..Authenticated::new(principal, self.sso.authn.handler(&user.handler)?, wishes)
         })
     }

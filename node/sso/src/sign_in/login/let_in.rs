@@ -4,6 +4,7 @@
 use axum::response::Response;
 use castor_proto::ticket::Principal;
 use http::StatusCode;
+use serde::{Deserialize, Serialize};
 
 use super::LoginRequest;
 use crate::factors::record::FRESH_MS;
@@ -61,12 +62,20 @@ impl Authenticated {
 }
 
 /// A page between the sign-in and the application.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum PageBefore {
     /// The password ends soon.
-    Password(Notice),
+    Password(#[serde(with = "StoredNotice")] Notice),
     /// The second factor needs attention.
     Factor(FactorNotice),
+}
+
+/// The LDAP client has no serde.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Notice")]
+enum StoredNotice {
+    ExpiresIn(u64),
+    LastTimes(u64),
 }
 
 const OFFER: PageBefore = PageBefore::Factor(FactorNotice::Passkey);
