@@ -9,7 +9,7 @@ use http::StatusCode;
 use super::LoginRequest;
 use super::attempt::{Half, attempt_cookie, digest};
 use super::duo::Waiting;
-use super::let_in::{Authenticated, PageBefore, Wishes};
+use super::let_in::{AskedOfIdp, Authenticated, PageBefore, Wishes};
 use crate::factors::Record;
 use crate::factors::kinds::{self, Asking};
 use crate::factors::metrics::Met;
@@ -125,6 +125,7 @@ impl RequestContext<'_> {
             is_account_checked: false,
             earlier: Some(session.handed_on()),
             told: None,
+            asked_of_idp: AskedOfIdp::default(),
         })
     }
 

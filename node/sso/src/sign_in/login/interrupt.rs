@@ -12,7 +12,7 @@ use http::{HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 
 use super::attempt::digest;
-use super::let_in::{Authenticated, PageBefore, Wishes};
+use super::let_in::{AskedOfIdp, Authenticated, PageBefore, Wishes};
 use super::{LoginRequest, action};
 use crate::sign_in::gate::{HookCall, HookStop, ServiceTicketRequest, next_hook_event, pass_hook};
 use crate::sign_in::request::{RequestContext, set_cookie};
@@ -75,6 +75,7 @@ struct WaitingUser {
     warn: bool,
     steps_up: bool,
     told: Option<PageBefore>,
+    asked_of_idp: AskedOfIdp,
 }
 
 impl RequestContext<'_> {
@@ -105,19 +106,32 @@ impl RequestContext<'_> {
                     warn: known.wishes.warn,
                     steps_up: known.earlier.is_some(),
                     told: known.told,
+                    asked_of_idp: known.asked_of_idp,
                 });
                 return self
                     .stop_by_hook(asked, &stop, waiting, before.as_ref())
                     .await;
             }
             if !self.missing_factors(service, &known.principal).is_empty() {
-                known = match self.second_factor(asked, known).await {
+                known = match self.factor_after_hook(asked, known).await {
                     Ok(known) => known,
                     Err(page) => return *page,
                 };
             }
         }
         self.enter(asked, known).await
+    }
+
+    /// Asks for a second factor if one is needed. An old login at an IdP must not enrol the first one.
+    async fn factor_after_hook(
+        &self,
+        asked: &LoginRequest,
+        known: Authenticated,
+    ) -> Result<Authenticated, Box<Response>> {
+        if let Some(response) = Box::pin(self.back_to_idp(asked, &known)).await {
+            return Err(Box::new(response));
+        }
+        Box::pin(self.second_factor(asked, known)).await
     }
 
     /// Answers a browser whose session gets no ticket because of the hook.
@@ -354,6 +368,7 @@ impl RequestContext<'_> {
             is_account_checked: false,
             earlier,
             told: user.told,
+            asked_of_idp: user.asked_of_idp,
             ..Authenticated::new(principal, self.sso.authn.handler(&user.handler)?, wishes)
         })
     }

@@ -45,6 +45,14 @@ pub(super) struct Authenticated {
     pub(super) earlier: Option<Earlier>,
     /// What to say before the browser goes on.
     pub(super) told: Option<PageBefore>,
+    pub(super) asked_of_idp: AskedOfIdp,
+}
+
+/// What the IdP was asked for in this login. Asking for it again would be a loop.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct AskedOfIdp {
+    pub(super) factor: bool,
+    pub(super) fresh_login: bool,
 }
 
 impl Authenticated {
@@ -57,6 +65,7 @@ impl Authenticated {
             is_account_checked: true,
             earlier: None,
             told: None,
+            asked_of_idp: AskedOfIdp::default(),
         }
     }
 }

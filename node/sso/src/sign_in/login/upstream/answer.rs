@@ -5,10 +5,10 @@
 
 use axum::response::Response;
 use castor_api::upstream::UpstreamTrial;
-use castor_upstream::{Cause, Claims, Failure, Message, Person, Provider};
+use castor_upstream::{Cause, Claims, Failure, Message, Person, Provider, Request};
 
 use super::super::LoginRequest;
-use super::super::let_in::{Authenticated, Wishes};
+use super::super::let_in::{AskedOfIdp, Authenticated, Wishes};
 use super::super::warn::Consent;
 use super::attempt::Attempt;
 use crate::factors::record::FRESH_MS;
@@ -17,7 +17,9 @@ use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_config::upstream::HANDLER;
 use castor_ops::audit::Action;
 use castor_proto::ticket::Principal;
-use castor_services::authentication::{AuthenticationMut, FactorProof, Unknown, UpstreamLogin};
+use castor_services::authentication::{
+    Authentication, AuthenticationMut, FactorProof, Unknown, UpstreamLogin,
+};
 use castor_services::roles::find_upstream_roles;
 use castor_web::cookies;
 
@@ -165,26 +167,9 @@ impl RequestContext<'_> {
         let had_factor = person.factor.take_if(is_old).is_some();
         let factor = person.factor.clone();
         let known = self.authenticated(provider, &attempt, &claims, person);
-        match self.need(provider, (asked, &attempt), &known, (age, had_factor)) {
-            Need::Nothing => {}
-            Need::Contexts(contexts) => {
-                (attempt.request.contexts, attempt.has_demanded) = (contexts, true);
-                return self.send_to(provider, asked, attempt).await;
-            }
-            Need::Force if provider.can_force() => {
-                attempt.request.force = true;
-                return self.send_to(provider, asked, attempt).await;
-            }
-            Need::Force => {
-                let says = "enrolling a first second factor needs a fresh login, which this IdP cannot \
-                     prove; give the user a bypass code, or see counts_as_fresh";
-                return self.failed_at(
-                    provider,
-                    (asked, &attempt),
-                    Cause::NotFresh.because(says),
-                    None,
-                );
-            }
+        let need = self.need(provider, (asked, &attempt), &known, (age, had_factor));
+        if let Some(response) = self.meet_need(provider, (asked, &attempt), need).await {
+            return response;
         }
         // The way over a discovery service has begun twice.
         for _ in 0..=usize::from(attempt.request.entity.is_some()) {
@@ -202,6 +187,56 @@ impl RequestContext<'_> {
         let mut response = self.signed_in(asked, known).await;
         set_cookie(&mut response, self.forget_spare_flow());
         response
+    }
+
+    /// Sends the browser back to the provider, or refuses. `None` if nothing is needed.
+    async fn meet_need(
+        &self,
+        provider: &Provider,
+        (asked, attempt): (&LoginRequest, &Attempt),
+        need: Need,
+    ) -> Option<Response> {
+        let mut next = attempt.clone();
+        match need {
+            Need::Nothing => return None,
+            Need::Contexts(contexts) => {
+                (next.request.contexts, next.has_demanded) = (contexts, true);
+            }
+            Need::Force if provider.can_force() => next.request.force = true,
+            Need::Force => {
+                let says = "enrolling a first second factor needs a fresh login, which this IdP cannot \
+                     prove; give the user a bypass code, or see counts_as_fresh";
+                let failure = Cause::NotFresh.because(says);
+                return Some(self.failed_at(provider, (asked, attempt), failure, None));
+            }
+        }
+        Some(self.send_to(provider, asked, next).await)
+    }
+
+    /// Judges a login at an IdP once more, because the login hook can make a factor necessary. `None` if it can go on.
+    pub(in crate::sign_in::login) async fn back_to_idp(
+        &self,
+        asked: &LoginRequest,
+        known: &Authenticated,
+    ) -> Option<Response> {
+        let marks = Authentication::of(&known.principal);
+        let (name, login) = (marks.provider()?, marks.upstream()?);
+        let Some(provider) = self.sso.upstreams.find(name) else {
+            return Some(self.form(asked, None, ""));
+        };
+        let request = Request {
+            contexts: self
+                .demand(&provider, asked, &known.principal)
+                .unwrap_or_default(),
+            entity: self.remote_session(&login.logout).and_then(|it| it.entity),
+            force: known.asked_of_idp.fresh_login,
+            ..Request::default()
+        };
+        let attempt = Attempt::with_request(request, known.asked_of_idp.factor);
+        let now = self.sso.tickets.date_now();
+        let age = login.proved_at.map(|date| now.saturating_sub(date));
+        let need = self.need(&provider, (asked, &attempt), known, (age, false));
+        self.meet_need(&provider, (asked, &attempt), need).await
     }
 
     /// The person with all that their session keeps of this sign-in.
@@ -259,7 +294,13 @@ impl RequestContext<'_> {
             remember_me: false,
             warn: cookies::warns(self.headers),
         };
-        Authenticated::new(principal, handler, wishes)
+        Authenticated {
+            asked_of_idp: AskedOfIdp {
+                factor: attempt.has_demanded,
+                fresh_login: attempt.request.force,
+            },
+            ..Authenticated::new(principal, handler, wishes)
+        }
     }
 
     /// Lets the help desk know that this user is an operator, also while they are not logged in.

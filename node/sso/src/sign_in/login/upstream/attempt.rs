@@ -68,6 +68,15 @@ impl Attempt {
         }
     }
 
+    /// The attempt of a login that goes back to its provider.
+    pub(super) fn with_request(request: Request, has_demanded: bool) -> Self {
+        Self {
+            request,
+            has_demanded,
+            ..Self::default()
+        }
+    }
+
     /// The client with the parameters that it had at the begin.
     pub(super) fn client(&self, now: &ClientInfo) -> ClientInfo {
         ClientInfo {
