@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use castor_config::Period;
 use castor_ops::outbound::Trust;
+use castor_sso::factors::Record;
 use castor_sso::gate::{HOOK_KNOWN_AS, KNOWN_AS};
 use serde_json::{Value, json};
 
@@ -499,4 +500,28 @@ async fn a_visit_spares_the_call_neither_after_a_new_login_nor_after_the_factor_
     assert!(other.sign_in(&node.router, &renew).await.ticket().is_some());
     hook.answers(json!({ "result": "deny" }));
     assert_eq!(other.get(&node.router, LOGIN).await.status, 403);
+}
+
+#[tokio::test]
+async fn a_factor_that_is_removed_during_an_interrupt_counts_no_more() {
+    let (cluster, hook) = start(1, &[]).await;
+    let message = json!({ "result": "interrupt", "kind": "message", "text": "Hello" });
+    interrupt_at(&hook, "login", message);
+    let (node, mut user) = (&cluster.nodes[0], browser());
+    let page = with_both_factors(&mut user, &cluster).await;
+    assert!(page.body.contains("Hello"), "{page:?}");
+    let remove = |record: &mut Record| {
+        record.apps.clear();
+        true
+    };
+    let factors = node.sso.factors.as_ref().unwrap();
+    assert!(factors.change("casuser", "casuser", remove).await.unwrap());
+
+    let answer = submit(&mut user, &cluster, &page, &[("_eventId", "interrupt")]).await;
+
+    assert!(
+        answer.ticket().is_none() && answer.tgc().is_none(),
+        "{answer:?}"
+    );
+    assert!(answer.body.contains("name=\"attempt\""), "{answer:?}");
 }

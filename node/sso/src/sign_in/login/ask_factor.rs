@@ -126,6 +126,7 @@ impl RequestContext<'_> {
             earlier: Some(session.handed_on()),
             told: None,
             asked_of_idp: AskedOfIdp::default(),
+            authenticated_at: None,
         })
     }
 
@@ -170,6 +171,7 @@ impl RequestContext<'_> {
             steps_up: known.earlier.is_some(),
             at_duo: None,
             deadline: None,
+            authenticated_at: known.authenticated_at,
             is_sealed: false,
         };
         half.deadline = Some(self.sso.tickets.now() + half.life_ms(record));

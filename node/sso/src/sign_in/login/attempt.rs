@@ -74,6 +74,9 @@ pub(super) struct Half {
     /// The ticket time at which the login must be complete. No answer extends it. Release 0.1 does not set it.
     #[serde(default)]
     pub(super) deadline: Option<WallMs>,
+    /// When the user authenticated, if the login hook has interrupted since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) authenticated_at: Option<WallMs>,
     /// The page carries it.
     #[serde(skip)]
     pub(super) is_sealed: bool,

@@ -275,6 +275,7 @@ impl RequestContext<'_> {
         Some(Authenticated {
             is_account_checked: false,
             earlier,
+            authenticated_at: half.authenticated_at,
             ..Authenticated::new(half.principal(), handler, wishes)
         })
     }

@@ -14,14 +14,18 @@ use serde::{Deserialize, Serialize};
 use super::attempt::digest;
 use super::let_in::{AskedOfIdp, Authenticated, PageBefore, Wishes};
 use super::{LoginRequest, action};
-use crate::sign_in::gate::{HookCall, HookStop, ServiceTicketRequest, next_hook_event, pass_hook};
+use crate::sign_in::gate::{
+    HookCall, HookStop, ServiceTicketRequest, next_hook_event, pass_hook, recheck_account,
+};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{NoTicket, Target};
 use castor_cluster::tickets::{Session, TicketError};
 use castor_config::boxed;
 use castor_config::words::hexadecimal;
 use castor_ops::audit::{self, Action};
-use castor_services::authentication::{AuthenticationMut, HookScope, is_same_user};
+use castor_services::authentication::{
+    Authentication, AuthenticationMut, FactorProof, HookScope, Method, is_same_user,
+};
 use castor_upstream::hook::{Interrupt, Kind, Resumed};
 use castor_web::flow::FlowState;
 use castor_web::headers::Needs;
@@ -76,6 +80,9 @@ struct WaitingUser {
     steps_up: bool,
     told: Option<PageBefore>,
     asked_of_idp: AskedOfIdp,
+    authenticated_at: WallMs,
+    /// Stands for the factors that the user had; `None` if they could not be read.
+    factors: Option<String>,
 }
 
 impl RequestContext<'_> {
@@ -98,16 +105,7 @@ impl RequestContext<'_> {
                 ..HookCall::new(event, known.handler, target.map(Target::destination))
             };
             if let Err(stop) = pass_hook(self, &mut known.principal, call).await {
-                let waiting = Waiting::Session(WaitingUser {
-                    name: known.principal.id,
-                    attributes: known.principal.attributes,
-                    handler: known.handler.to_owned(),
-                    remember_me: known.wishes.remember_me,
-                    warn: known.wishes.warn,
-                    steps_up: known.earlier.is_some(),
-                    told: known.told,
-                    asked_of_idp: known.asked_of_idp,
-                });
+                let waiting = Waiting::Session(self.waiting_user(known));
                 return self
                     .stop_by_hook(asked, &stop, waiting, before.as_ref())
                     .await;
@@ -328,7 +326,7 @@ impl RequestContext<'_> {
             Waiting::Session(user) => {
                 if let Some(known) = self.known_again(user, session.as_ref()) {
                     self.audit_return(&known.principal, &progress);
-                    return self.through_hook(&asked, known, Some(progress)).await;
+                    return self.resume_login(&asked, known, progress).await;
                 }
             }
             Waiting::Ticket {
@@ -349,12 +347,21 @@ impl RequestContext<'_> {
         self.form(&asked, Some(Failure::Expired), "")
     }
 
-    /// `None` if the source of the account is gone, or the session to which a factor was added.
+    /// `None` if the source of the account is gone, or the session to which a factor was added, or perhaps the passkey.
     fn known_again(&self, user: WaitingUser, session: Option<&Session>) -> Option<Authenticated> {
-        let principal = Principal {
+        let mut principal = Principal {
             id: user.name,
             attributes: user.attributes,
         };
+        let is_unchanged =
+            user.factors.is_some() && user.factors == self.factors_digest(&principal.id);
+        // Without the passkey nothing is left of such a login.
+        if !is_unchanged && Authentication::of(&principal).method() == Method::Passkey {
+            return None;
+        }
+        if !is_unchanged || !self.still_counts(&principal) {
+            AuthenticationMut::of(&mut principal).forget_factor();
+        }
         let own = session.filter(|session| is_same_user(&session.tgt.principal, &principal));
         let earlier = match user.steps_up {
             true => Some(own?.handed_on()),
@@ -369,8 +376,79 @@ impl RequestContext<'_> {
             earlier,
             told: user.told,
             asked_of_idp: user.asked_of_idp,
+            authenticated_at: Some(user.authenticated_at),
             ..Authenticated::new(principal, self.sso.authn.handler(&user.handler)?, wishes)
         })
+    }
+
+    /// What is kept of a login while it waits. Waiting must not make its credentials newer.
+    fn waiting_user(&self, mut known: Authenticated) -> WaitingUser {
+        let now = self.sso.tickets.now();
+        if Authentication::of(&known.principal).factor_time().is_none() {
+            AuthenticationMut::of(&mut known.principal).set_factor_time(now);
+        }
+        let factors = self.factors_digest(&known.principal.id);
+        WaitingUser {
+            name: known.principal.id,
+            attributes: known.principal.attributes,
+            handler: known.handler.to_owned(),
+            remember_me: known.wishes.remember_me,
+            warn: known.wishes.warn,
+            steps_up: known.earlier.is_some(),
+            told: known.told,
+            asked_of_idp: known.asked_of_idp,
+            authenticated_at: known.authenticated_at.unwrap_or(now),
+            factors,
+        }
+    }
+
+    /// Changes with the user's factors, also if a reset is followed by a new one of the same kind.
+    fn factors_digest(&self, user: &str) -> Option<String> {
+        match self.sso.factors.as_ref() {
+            Some(factors) => factors.of(user).ok().map(|record| record.mark()),
+            None => Some(String::new()),
+        }
+    }
+
+    /// Whether the factor of a login that has waited has neither expired nor been revoked.
+    fn still_counts(&self, user: &Principal) -> bool {
+        let (login, now) = (Authentication::of(user), self.sso.tickets.now());
+        let age = now.saturating_sub(login.factor_time().unwrap_or(now));
+        if self.sso.config.load().factors.are_old(age) {
+            return false;
+        }
+        match login.factor_proof() {
+            Some(FactorProof::BypassCode { until }) => {
+                self.record(&user.id).is_ok_and(|(factors, record)| {
+                    factors
+                        .day_pass(&record)
+                        .is_some_and(|pass| pass.until == until)
+                })
+            }
+            // Its cookie is checked again.
+            Some(FactorProof::TrustedBrowser) => false,
+            Some(FactorProof::Presented) | None => true,
+        }
+    }
+
+    /// Goes on with a login whose account or factor may have been revoked while it waited.
+    async fn resume_login(
+        &self,
+        asked: &LoginRequest,
+        mut known: Authenticated,
+        progress: Progress,
+    ) -> Response {
+        let is_step_up = known.earlier.is_some();
+        if let Err(denial) =
+            recheck_account(self, &known.principal, known.handler, is_step_up).await
+        {
+            return self.deny(asked, &denial);
+        }
+        known.is_account_checked = true;
+        match self.factor_after_hook(asked, known).await {
+            Ok(known) => self.through_hook(asked, known, Some(progress)).await,
+            Err(page) => *page,
+        }
     }
 
     fn audit_return(&self, user: &Principal, progress: &Progress) {

@@ -2,6 +2,7 @@
 //! application.
 
 use axum::response::Response;
+use castor_proto::ids::WallMs;
 use castor_proto::ticket::Principal;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,8 @@ pub(super) struct Authenticated {
     /// What to say before the browser goes on.
     pub(super) told: Option<PageBefore>,
     pub(super) asked_of_idp: AskedOfIdp,
+    /// When the user authenticated, if the login hook has interrupted since. Unlike `earlier`, it needs no session.
+    pub(super) authenticated_at: Option<WallMs>,
 }
 
 /// What the IdP was asked for in this login. Asking for it again would be a loop.
@@ -66,6 +69,7 @@ impl Authenticated {
             earlier: None,
             told: None,
             asked_of_idp: AskedOfIdp::default(),
+            authenticated_at: None,
         }
     }
 }
@@ -106,24 +110,25 @@ impl RequestContext<'_> {
         let is_offered = || earlier.is_none() && self.offers_passkey(asked, &principal);
         let told = told.or_else(|| is_offered().then_some(OFFER));
         let earlier = earlier.or_else(|| self.proved_earlier(&principal));
+        // An interrupted login is a new one for the service, but its credentials are as old as they are.
+        let is_own_login = earlier.is_none();
+        let earlier = earlier.or(known.authenticated_at.map(without_session));
         let has_shown_own = Authentication::of(&principal).has_local_factor();
         if let Some(factors) = self.sso.factors.as_ref().filter(|_| has_shown_own) {
             self.bind(factors, &principal);
         }
         let target = asked.target.as_ref();
-        let lifetimes = target
-            .map(|target| target.registered.lifetimes)
-            .unwrap_or_default();
+        let lifetimes = target.map(|target| target.registered.lifetimes);
         let start = NewSession {
             principal,
             handler,
             is_account_checked: known.is_account_checked,
             remember_me: wishes.remember_me,
-            lifetimes,
+            lifetimes: lifetimes.unwrap_or_default(),
             earlier,
         };
         // Whoever has set up a factor on the way typed the password for this application, too.
-        let is_new = earlier.is_none() || self.is_first_visit(target).await;
+        let is_new = is_own_login || self.is_first_visit(target).await;
         let asks = match target {
             Some(target) => {
                 let (person, now) = (&start.principal, self.sso.tickets.now());
@@ -362,6 +367,14 @@ impl RequestContext<'_> {
         let config = self.sso.config.load();
         let link = config.web.help.factor.as_ref();
         link.map(|link| link.0.clone())
+    }
+}
+
+/// An earlier authentication that no session limits.
+fn without_session(authenticated_at: WallMs) -> Earlier {
+    Earlier {
+        authenticated_at,
+        hard_expiry: u64::MAX,
     }
 }
 
