@@ -3,17 +3,19 @@
 //! An unknown path is looked up a second time in its usual spelling ([`respelt`]). Known paths are not slowed down by
 //! that.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::body::HttpBody as _;
-use axum::extract::{DefaultBodyLimit, RawQuery, Request, State};
+use axum::extract::{DefaultBodyLimit, RawQuery, Request};
 use axum::http::{Method, StatusCode, Uri};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse as _;
 use axum::response::{Redirect, Response};
-use axum::routing::get;
-use tower::ServiceExt as _;
+use axum::routing::{Route, get};
+use tower::layer::layer_fn;
+use tower::{Service as _, ServiceExt as _, service_fn};
 
 use castor_ops::server::Peer;
 use castor_ops::server::{RequestMetrics, observe};
@@ -62,7 +64,10 @@ pub fn router(
         .with_state(Arc::clone(sso))
         .merge(login::upstream::router(sso))
         .merge(others)
-        .layer(from_fn_with_state(common, around))
+        .layer(layer_fn(move |route: Route| {
+            let common = common.clone();
+            service_fn(move |request| around(common.clone(), request, route.clone()))
+        }))
         .merge(probes.layer(from_fn_with_state(metrics, observe)));
     let (prefix, usual) = (prefix.to_owned(), router.clone());
     router.fallback(move |request: Request| usual.clone().oneshot(as_usual(&prefix, request)))
@@ -76,8 +81,13 @@ struct Common {
     body_limit: DefaultBodyLimit,
 }
 
-/// The only middleware. Each further layer would box the request's future and clone the route again.
-async fn around(State(common): State<Common>, mut request: Request, next: Next) -> Response {
+/// The only middleware. Each further layer would box the request's future and clone the route again, and so would
+/// `from_fn`.
+async fn around(
+    common: Common,
+    mut request: Request,
+    mut route: Route,
+) -> Result<Response, Infallible> {
     let observation = common.metrics.start(&request);
     if !request.body().is_end_stream() {
         common.body_limit.apply(&mut request);
@@ -88,10 +98,13 @@ async fn around(State(common): State<Common>, mut request: Request, next: Next) 
             "Plain HTTP is accepted only from http.trusted_proxies.\n",
         )
             .into_response(),
-        false => identify(&common.sso, request, next).await,
+        false => {
+            let handler = |request| async move { route.call(request).await.into_response() };
+            identify(&common.sso, request, observation.started(), handler).await
+        }
     };
     observation.finish(&response);
-    response
+    Ok(response)
 }
 
 fn is_plain_from_stranger(sso: &Sso, request: &Request) -> bool {

@@ -19,11 +19,12 @@ pub struct ServiceKey(pub u64);
 impl ServiceKey {
     /// From a registered service's id and a service URL, without query and fragment.
     pub fn new(registered_service: i64, url: &str) -> Self {
-        let path = url.split(['?', '#']).next().unwrap_or(url);
+        let url = url.as_bytes();
+        let path = &url[..memchr::memchr2(b'?', b'#', url).unwrap_or(url.len())];
         let mut hasher = blake3::Hasher::new();
         hasher
             .update(&registered_service.to_le_bytes())
-            .update(path.as_bytes());
+            .update(path);
         let digest = hasher.finalize();
         let [a, b, c, d, e, f, g, h, ..] = *digest.as_bytes();
         Self(u64::from_le_bytes([a, b, c, d, e, f, g, h]))

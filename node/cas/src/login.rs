@@ -84,7 +84,12 @@ impl Onward for TicketDelivery {
             ResponseType::Redirect => context.redirect(&self.url.redirect_with(instead, &fields)),
             ResponseType::Post => {
                 let action = instead.unwrap_or(self.url.as_str());
-                context.post_page(action, &registered.name, fields)
+                let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+                context.post_page(
+                    action,
+                    &registered.name,
+                    fields.into_iter().map(owned).collect(),
+                )
             }
             ResponseType::Header => self.send_headers(context, ticket.id.as_str()),
         }
@@ -97,12 +102,11 @@ impl Onward for TicketDelivery {
 
 impl TicketDelivery {
     /// Parameters with the ticket; those of SAML 1.1 if the request named the service as `TARGET`.
-    fn parameters(&self, ticket: &str) -> Vec<(String, String)> {
-        let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+    fn parameters<'a>(&'a self, ticket: &'a str) -> Vec<(&'a str, &'a str)> {
         if self.by_target {
-            vec![pair("SAMLart", ticket), pair("TARGET", self.url.as_str())]
+            vec![("SAMLart", ticket), ("TARGET", self.url.as_str())]
         } else {
-            vec![pair("ticket", ticket)]
+            vec![("ticket", ticket)]
         }
     }
 

@@ -4,9 +4,10 @@
 //! collects the fields in a map, and parses its own JSON when a field is added: more work than all
 //! other logging of a request. A field that is recorded twice appears twice, and the last one counts.
 
-use std::fmt::{self, Debug, Write as _};
+use std::fmt::{self, Debug};
 
 use castor_proto::text::all_bytes;
+use serde_json::Value;
 use tracing::field::{Field, Visit};
 use tracing::span::Record;
 use tracing_subscriber::field::RecordFields;
@@ -27,9 +28,7 @@ impl<'writer> FormatFields<'writer> for JsonFields {
         // Written in one piece, because the text behind the writer would grow many times.
         let mut object = String::with_capacity(256);
         object.push('{');
-        let mut members = Members::new(&mut object, true);
-        fields.record(&mut members);
-        members.result?;
+        fields.record(&mut Members { out: &mut object });
         object.push('}');
         writer.write_str(&object)
     }
@@ -42,117 +41,72 @@ impl<'writer> FormatFields<'writer> for JsonFields {
         if current.fields.pop().is_none() {
             current.fields.push('{');
         }
-        let first = current.fields.len() <= 1;
-        let mut members = Members::new(&mut current.fields, first);
-        fields.record(&mut members);
-        members.result?;
+        fields.record(&mut Members {
+            out: &mut current.fields,
+        });
         current.fields.push('}');
         Ok(())
     }
 }
 
 struct Members<'a> {
-    out: &'a mut dyn fmt::Write,
-    first: bool,
-    result: fmt::Result,
+    out: &'a mut String,
 }
 
-impl<'a> Members<'a> {
-    fn new(out: &'a mut dyn fmt::Write, first: bool) -> Self {
-        Self {
-            out,
-            first,
-            result: Ok(()),
+impl Members<'_> {
+    /// Writes a key, and returns where its value goes.
+    fn key(&mut self, field: &Field) -> &mut String {
+        if !self.out.ends_with('{') {
+            self.out.push(',');
         }
-    }
-
-    fn member(&mut self, field: &Field, value: impl FnOnce(&mut dyn fmt::Write) -> fmt::Result) {
-        if self.result.is_err() {
-            return;
-        }
-        let before = if std::mem::take(&mut self.first) {
-            "\""
-        } else {
-            ",\""
-        };
         // The names of fields are identifiers in our code, which may be raw ones (`r#type`).
         let name = field.name();
-        let name = name.strip_prefix("r#").unwrap_or(name);
-        let out = &mut *self.out;
-        self.result = [before, name, "\":"]
-            .into_iter()
-            .try_for_each(|part| out.write_str(part))
-            .and_then(|()| value(out));
+        self.out.push('"');
+        self.out.push_str(name.strip_prefix("r#").unwrap_or(name));
+        self.out.push_str("\":");
+        self.out
+    }
+
+    fn record_json(&mut self, field: &Field, value: impl Into<Value>) {
+        self.key(field).push_str(&value.into().to_string());
     }
 }
 
 impl Visit for Members<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        self.member(field, |out| {
-            out.write_char('"')?;
-            write!(Escaped(out), "{value:?}")?;
-            out.write_char('"')
-        });
+        self.record_json(field, format!("{value:?}"));
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.member(field, |out| {
-            out.write_char('"')?;
-            Escaped(out).write_str(value)?;
-            out.write_char('"')
-        });
+        if !all_bytes(value, |byte| !is_escaped(byte)) {
+            return self.record_json(field, value);
+        }
+        let out = self.key(field);
+        out.push('"');
+        out.push_str(value);
+        out.push('"');
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.member(field, |out| write!(out, "{value}"));
+        self.record_json(field, value);
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.member(field, |out| write!(out, "{value}"));
+        self.record_json(field, value);
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.member(field, |out| write!(out, "{value}"));
+        self.record_json(field, value);
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
-        self.member(field, |out| match value.is_finite() {
-            true => write!(out, "{value}"),
-            false => out.write_str("null"),
-        });
+        self.record_json(field, value);
     }
 }
 
 /// Whether a JSON string cannot have this byte as it is.
 pub(crate) fn is_escaped(byte: u8) -> bool {
     (byte < b' ') | (byte == b'"') | (byte == b'\\')
-}
-
-/// Text inside a JSON string.
-struct Escaped<'a>(&'a mut dyn fmt::Write);
-
-impl fmt::Write for Escaped<'_> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        if all_bytes(text, |byte| !is_escaped(byte)) {
-            return self.0.write_str(text);
-        }
-        let mut rest = text;
-        while let Some(at) = rest.bytes().position(is_escaped) {
-            let (plain, special) = rest.split_at(at);
-            self.0.write_str(plain)?;
-            let mut chars = special.chars();
-            match chars.next() {
-                Some(c @ ('"' | '\\')) => {
-                    self.0.write_char('\\')?;
-                    self.0.write_char(c)?;
-                }
-                Some(c) => write!(self.0, "\\u{:04x}", u32::from(c))?,
-                None => {}
-            }
-            rest = chars.as_str();
-        }
-        self.0.write_str(rest)
-    }
 }
 
 #[cfg(test)]

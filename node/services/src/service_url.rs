@@ -13,7 +13,7 @@ use castor_proto::limits::SERVICE_URL_MAX;
 use castor_proto::text::all_bytes;
 
 use super::dots::has_dots;
-use super::url::{authority_end, path_end, without_session};
+use super::url::{authority_end, path_end, split_scheme, without_session};
 use castor_config::percent;
 
 /// A service URL to which a browser can be redirected.
@@ -67,7 +67,7 @@ impl ServiceUrl {
         if !is_plain && text.chars().any(char::is_control) {
             return Err(ServiceUrlError::Control);
         }
-        let (scheme, rest) = text.split_once("://").ok_or(ServiceUrlError::Scheme)?;
+        let (scheme, rest) = split_scheme(text).ok_or(ServiceUrlError::Scheme)?;
         let mut chars = scheme.chars();
         let is_scheme = chars.next().is_some_and(|c| c.is_ascii_alphabetic())
             && chars.all(|c| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.'));
@@ -100,7 +100,7 @@ impl ServiceUrl {
     /// path, slashes instead of backslashes, no empty segments. Both must match the same definition.
     pub fn plain(&self) -> Option<String> {
         let matchable = self.matchable();
-        let (scheme, rest) = matchable.split_once("://")?;
+        let (scheme, rest) = split_scheme(&matchable)?;
         let (authority, after) = rest.split_at(authority_end(rest));
         let (path, query) = after.split_at(path_end(after));
         let small = |text: &str| all_bytes(text, |byte| !byte.is_ascii_uppercase());
@@ -136,12 +136,12 @@ impl ServiceUrl {
 
     /// The URL for a redirect with the parameter `ticket`.
     pub fn redirect_with_ticket(&self, instead: Option<&str>, ticket: &str) -> String {
-        self.redirect_with(instead, &[("ticket".to_owned(), ticket.to_owned())])
+        self.redirect_with(instead, &[("ticket", ticket)])
     }
 
     /// The URL for a redirect, with parameters before the fragment. `instead` replaces the URL, if the definition has
     /// another one.
-    pub fn redirect_with(&self, instead: Option<&str>, parameters: &[(String, String)]) -> String {
+    pub fn redirect_with(&self, instead: Option<&str>, parameters: &[(&str, &str)]) -> String {
         let target = instead.unwrap_or(&self.0);
         let (base, fragment) = match target.split_once('#') {
             Some((base, fragment)) => (base, Some(fragment)),
@@ -173,6 +173,9 @@ impl ServiceUrl {
 /// parameters or backslashes. `rest` is the text after `://`.
 fn check_authority(scheme: &str, rest: &str) -> Result<(), ServiceUrlError> {
     let (authority, after) = rest.split_at(authority_end(rest));
+    let is_usual = all_bytes(authority, |byte| {
+        byte.is_ascii_alphanumeric() | matches!(byte, b'.' | b'-' | b':')
+    });
     let misread = |c: char| {
         matches!(c, '@' | ';' | '\\' | '"' | '\'' | '`' | '<' | '>')
             || c.is_whitespace()
@@ -183,7 +186,8 @@ fn check_authority(scheme: &str, rest: &str) -> Result<(), ServiceUrlError> {
     let needs_host = ["http", "https"]
         .iter()
         .any(|s| scheme.eq_ignore_ascii_case(s));
-    if authority.contains(misread) || path.contains('\\') || (needs_host && authority.is_empty()) {
+    let is_misread = !is_usual && authority.contains(misread);
+    if is_misread || path.contains('\\') || (needs_host && authority.is_empty()) {
         return Err(ServiceUrlError::Authority);
     }
     // For these two schemes, every browser resolves dot segments.

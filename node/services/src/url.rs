@@ -26,12 +26,19 @@ pub fn without_session(url: &str) -> Cow<'_, str> {
     Cow::Owned(kept + path + query)
 }
 
+/// The scheme, and the text after `://`.
+pub fn split_scheme(url: &str) -> Option<(&str, &str)> {
+    let (scheme, rest) = url.split_once(':')?;
+    Some((scheme, rest.strip_prefix("//")?))
+}
+
 /// The end of the path in the text after the authority.
 pub fn path_end(after: &str) -> usize {
-    after.find(['?', '#']).unwrap_or(after.len())
+    memchr::memchr2(b'?', b'#', after.as_bytes()).unwrap_or(after.len())
 }
 
 /// The end of the authority in the text after `://`.
 pub fn authority_end(rest: &str) -> usize {
-    rest.find(['/', '?', '#', '\\']).unwrap_or(rest.len())
+    let is_end = |byte| matches!(byte, b'/' | b'?' | b'#' | b'\\');
+    rest.bytes().position(is_end).unwrap_or(rest.len())
 }

@@ -9,6 +9,7 @@
 use castor_proto::fields::{Fields, KNOWN};
 use castor_proto::seal::aead::{Nonce, SealedValue};
 use castor_proto::seal::{KeyRing, Purpose, base64url};
+use castor_proto::text::split_bytes;
 use castor_proto::ticket::{TicketId, TicketKind};
 use http::{HeaderMap, HeaderValue, header};
 
@@ -87,11 +88,10 @@ pub fn values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item =
         .get_all(header::COOKIE)
         .into_iter()
         // Other applications on the same host may set cookies with any bytes.
-        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'))
-        .filter_map(|pair| std::str::from_utf8(pair).ok())
-        .filter_map(|pair| pair.trim().split_once('='))
-        .filter(move |(found, _)| *found == name)
-        .map(|(_, value)| value.trim_matches('"'))
+        .flat_map(|line| split_bytes(line.as_bytes(), b';'))
+        .filter_map(move |pair| pair.trim_ascii().strip_prefix(name.as_bytes()))
+        .filter_map(|rest| std::str::from_utf8(rest.strip_prefix(b"=")?).ok())
+        .map(|value| value.trim_matches('"'))
 }
 
 fn open(value: &str, ring: &KeyRing, pin: Option<&str>) -> Option<Presented> {

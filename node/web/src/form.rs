@@ -7,10 +7,13 @@
 //! Parsed values are wiped from memory when they are dropped, because one may be a password. The buffer of the
 //! connection belongs to the HTTP library, which overwrites it with the next request.
 
+use std::ops::Range;
+
 use axum::body::{Body, HttpBody as _};
 pub use castor_config::percent::encode;
+use castor_proto::text::split_bytes;
 use http_body_util::BodyExt as _;
-use zeroize::{Zeroize as _, Zeroizing};
+use zeroize::Zeroizing;
 
 /// Most parameters in one form.
 pub const FIELDS_MAX: usize = 128;
@@ -29,16 +32,20 @@ pub enum FormError {
     Repeated(&'static str),
 }
 
-/// The parameters of a request, in order. A value is missing if it is not UTF-8.
+/// The parameters of a request, in order.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Form(Vec<(String, Option<Zeroizing<String>>)>);
+pub struct Form {
+    /// All names and values, decoded.
+    decoded: Zeroizing<Vec<u8>>,
+    /// Where each name and its value are in `decoded`.
+    fields: Vec<(Range<usize>, Range<usize>)>,
+}
 
 impl std::fmt::Debug for Form {
     /// Prints only the names, because values may be passwords or tickets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_set()
-            .entries(self.0.iter().map(|(n, _)| n))
-            .finish()
+        let names = self.fields.iter().filter_map(|(name, _)| self.text(name));
+        f.debug_set().entries(names).finish()
     }
 }
 
@@ -48,16 +55,24 @@ impl Form {
     /// # Errors
     /// The form has too many parameters.
     pub fn parse(bytes: &[u8]) -> Result<Self, FormError> {
-        let mut fields = Vec::new();
-        for (name, value) in pairs(bytes) {
-            if fields.len() >= FIELDS_MAX {
-                return Err(FormError::TooMany);
-            }
-            // A name that is not UTF-8 is never read, but it counts towards the limit.
-            let name = decode(name).map(|mut name| std::mem::take(&mut *name));
-            fields.push((name.unwrap_or_default(), decode(value)));
+        let form = Self::parse_first(bytes, FIELDS_MAX + 1);
+        match form.fields.len() > FIELDS_MAX {
+            true => Err(FormError::TooMany),
+            false => Ok(form),
         }
-        Ok(Self(fields))
+    }
+
+    fn parse_first(bytes: &[u8], count: usize) -> Self {
+        // Decoding never makes a text longer, so the vector does not grow and leaves no copy behind.
+        let mut decoded = Zeroizing::new(Vec::with_capacity(bytes.len()));
+        let pairs = split_bytes(bytes, b'&').filter(|pair| !pair.is_empty());
+        let fields = pairs.take(count).map(|pair| {
+            let mut halves = pair.splitn(2, |byte| *byte == b'=');
+            let mut next = || decode(halves.next().unwrap_or_default(), &mut decoded);
+            (next(), next())
+        });
+        let fields = fields.collect();
+        Self { decoded, fields }
     }
 
     /// The value of a parameter. An empty value counts as absent, because browsers send empty fields.
@@ -65,25 +80,25 @@ impl Form {
     /// # Errors
     /// [`FormError::Repeated`], [`FormError::NotUtf8`].
     pub fn one(&self, name: &'static str) -> Result<Option<&str>, FormError> {
-        let mut values = self.0.iter().filter(|(n, _)| n == name);
+        let mut values = self.values(name);
         let first = values.next();
         if values.next().is_some() {
             return Err(FormError::Repeated(name));
         }
-        let value = first.map(|(_, value)| value.as_ref().ok_or(FormError::NotUtf8(name)));
-        let value = value.transpose()?.map(|value| value.as_str());
-        Ok(value.filter(|value| !value.is_empty()))
+        let value = first.map(|value| value.ok_or(FormError::NotUtf8(name)));
+        Ok(value.transpose()?.filter(|value| !value.is_empty()))
     }
 
-    /// All parameters whose values can be read, in order.
+    /// All parameters whose values can be read, in order. A name that is not UTF-8 is empty.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        let fields = self.0.iter();
-        fields.filter_map(|(name, value)| Some((name.as_str(), value.as_ref()?.as_str())))
+        self.fields.iter().filter_map(|(name, value)| {
+            Some((self.text(name).unwrap_or_default(), self.text(value)?))
+        })
     }
 
     /// Whether a parameter is present, with any value.
     pub fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|(n, _)| n == name)
+        self.values(name).next().is_some()
     }
 
     /// Whether a parameter is switched on: present, with a value that does not mean no. Apereo CAS reads the parameters
@@ -93,23 +108,29 @@ impl Form {
             let mut words = ["", "false", "0", "no", "off"].iter();
             words.any(|word| value.trim().eq_ignore_ascii_case(word))
         };
-        let mut values = self.0.iter().filter(|(n, _)| n == name);
-        values.any(|(_, value)| !value.as_ref().is_some_and(|value| says_no(value)))
+        self.values(name).any(|value| !value.is_some_and(says_no))
+    }
+
+    /// The values of a parameter; `None` for one that is not UTF-8.
+    fn values(&self, name: &str) -> impl Iterator<Item = Option<&str>> {
+        let fields = self.fields.iter();
+        let named =
+            fields.filter(move |(found, _)| self.decoded[found.clone()] == *name.as_bytes());
+        named.map(|(_, value)| self.text(value))
+    }
+
+    fn text(&self, range: &Range<usize>) -> Option<&str> {
+        std::str::from_utf8(&self.decoded[range.clone()]).ok()
     }
 }
 
 /// The value of one parameter of a form that cannot be parsed as a whole; `None` if the parameter occurs twice or
 /// cannot be read.
 pub fn only(bytes: &[u8], name: &str) -> Option<String> {
-    let mut values = pairs(bytes)
-        .take(FIELDS_MAX)
-        .filter(|(field, _)| decode(field).is_some_and(|field| *field == name));
-    let (_, value) = values.next()?;
-    if values.next().is_some() {
-        return None;
-    }
-    let value = decode(value).filter(|value| !value.is_empty())?;
-    Some(value.to_string())
+    let form = Form::parse_first(bytes, FIELDS_MAX);
+    let mut values = form.values(name);
+    let value = values.next()?.filter(|value| !value.is_empty())?;
+    values.next().is_none().then(|| value.to_owned())
 }
 
 /// The whole body of a request; `None` if it is too large or incomplete.
@@ -133,36 +154,28 @@ pub async fn read_body(mut body: Body, bytes_max: usize) -> Option<Zeroizing<Vec
     Some(whole)
 }
 
-/// Names and values, still encoded.
-fn pairs(bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    let pairs = bytes.split(|b| *b == b'&').filter(|pair| !pair.is_empty());
-    pairs.map(|pair| {
-        let mut halves = pair.splitn(2, |b| *b == b'=');
-        let name = halves.next().unwrap_or_default();
-        (name, halves.next().unwrap_or_default())
-    })
+/// Appends a decoded name or value to `out`, and returns where it is.
+fn decode(encoded: &[u8], out: &mut Vec<u8>) -> Range<usize> {
+    let start = out.len();
+    let mut rest = encoded;
+    while let Some(at) = memchr::memchr2(b'%', b'+', rest) {
+        out.extend_from_slice(&rest[..at]);
+        let (byte, length) = match rest[at..] {
+            [b'+', ..] => (b' ', 1),
+            [b'%', high, low, ..] => hex_byte(high, low).map_or((b'%', 1), |byte| (byte, 3)),
+            // Browsers also leave a malformed escape as it is.
+            _ => (b'%', 1),
+        };
+        out.push(byte);
+        rest = &rest[at + length..];
+    }
+    out.extend_from_slice(rest);
+    start..out.len()
 }
 
-/// `None` if the text is not UTF-8.
-fn decode(bytes: &[u8]) -> Option<Zeroizing<String>> {
-    // Decoding never makes a text longer, so the vector does not grow and leaves no copy behind.
-    let mut decoded = Vec::with_capacity(bytes.len());
-    for (place, part) in bytes.split(|b| *b == b'+').enumerate() {
-        if place > 0 {
-            decoded.push(b' ');
-        }
-        match part.contains(&b'%') {
-            true => decoded.extend(percent_encoding::percent_decode(part)),
-            false => decoded.extend_from_slice(part),
-        }
-    }
-    match String::from_utf8(decoded) {
-        Ok(text) => Some(Zeroizing::new(text)),
-        Err(error) => {
-            error.into_bytes().zeroize();
-            None
-        }
-    }
+fn hex_byte(high: u8, low: u8) -> Option<u8> {
+    let digit = |byte| char::from(byte).to_digit(16);
+    u8::try_from(digit(high)? * 16 + digit(low)?).ok()
 }
 
 #[cfg(test)]
@@ -241,6 +254,15 @@ mod tests {
             let text = format!("a={}", encode(&value));
             let form = Form::parse(text.as_bytes()).unwrap();
             prop_assert_eq!(form.one("a"), Ok(Some(&*value)));
+        }
+
+        #[test]
+        fn decoding_agrees_with_the_library(value in "[%+0-9a-gA-Gé=]{0,12}") {
+            let spaced = value.replace('+', " ");
+            let expected: Vec<u8> = percent_encoding::percent_decode_str(&spaced).collect();
+            let mut decoded = Vec::new();
+            decode(value.as_bytes(), &mut decoded);
+            prop_assert_eq!(decoded, expected);
         }
 
         #[test]

@@ -28,6 +28,25 @@ const ORIGINS_MAX: usize = 24;
 
 const HSTS: HeaderValue = HeaderValue::from_static("max-age=31536000");
 
+/// The headers of every answer with private content.
+const PRIVATE: [(HeaderName, HeaderValue); 5] = [
+    (header::CACHE_CONTROL, HeaderValue::from_static("no-store")),
+    (header::PRAGMA, HeaderValue::from_static("no-cache")),
+    (
+        header::EXPIRES,
+        HeaderValue::from_static("Thu, 01 Jan 1970 00:00:00 GMT"),
+    ),
+    (
+        header::X_CONTENT_TYPE_OPTIONS,
+        HeaderValue::from_static("nosniff"),
+    ),
+    // With `no-referrer`, browsers would send `Origin: null` with Castor's own form.
+    (
+        header::REFERRER_POLICY,
+        HeaderValue::from_static("same-origin"),
+    ),
+];
+
 /// Adds the headers for an HTML page.
 pub fn of_page(headers: &mut HeaderMap, needs: &Needs, https: bool) {
     if let Ok(policy) = HeaderValue::try_from(policy(needs)) {
@@ -53,15 +72,8 @@ pub fn of_page(headers: &mut HeaderMap, needs: &Needs, https: bool) {
 pub fn of_any(headers: &mut HeaderMap, https: bool) {
     // Reserves space for the other headers as well, so that the map grows only once.
     headers.reserve(12);
-    for (name, value) in [
-        (header::CACHE_CONTROL, "no-store"),
-        (header::PRAGMA, "no-cache"),
-        (header::EXPIRES, "Thu, 01 Jan 1970 00:00:00 GMT"),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        // With `no-referrer`, browsers would send `Origin: null` with Castor's own form.
-        (header::REFERRER_POLICY, "same-origin"),
-    ] {
-        headers.insert(name, HeaderValue::from_static(value));
+    for (name, value) in PRIVATE {
+        headers.insert(name, value);
     }
     if https {
         headers.insert(header::STRICT_TRANSPORT_SECURITY, HSTS);

@@ -72,10 +72,9 @@ impl LanguageWishes<'_> {
 
 /// The language in the parameter `locale` of a query; the first valid one if there are several.
 pub fn locale_of(query: &str) -> Option<Tag> {
-    query
-        .split('&')
-        .filter_map(|pair| pair.strip_prefix("locale="))
-        .find_map(Tag::parse)
+    castor_proto::text::split_bytes(query.as_bytes(), b'&')
+        .filter_map(|pair| pair.strip_prefix(b"locale="))
+        .find_map(|tag| Tag::parse(std::str::from_utf8(tag).ok()?))
 }
 
 /// One entry of `Accept-Language`; `None` if it is excluded, malformed, or `*`, which leads to the default language.

@@ -3,6 +3,10 @@
 //! A node that bootstraps reads a million bodies, nearly all of them of sessions. [`BodyFacts::of`] accepts
 //! exactly what [`TicketBody::decode`] accepts; a test compares the two.
 
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
+
 use crate::codec::{self, SchemaRead};
 use crate::error::DecodeError;
 use crate::fields::Fields;
@@ -40,27 +44,19 @@ impl<'a> SessionOwner<'a> {
 
     /// Reads an encoded body. `None` if it is not that of a session.
     pub fn of(bytes: &'a [u8]) -> Option<Self> {
-        let (head, mut rest) = codec::decode_first::<SessionHead<'a>>(bytes).ok()?;
+        let (head, rest) = codec::decode_first::<SessionHead<'a>>(bytes).ok()?;
         let PayloadHead::Tgt {
             principal,
             attributes,
         } = head.payload;
         let mut aliases = Vec::new();
-        // Other attributes are skipped as bytes. A bootstrap reads a million sessions.
-        for _ in 0..attributes {
-            let ((name, values), behind) = codec::decode_first::<(&[u8], u64)>(rest).ok()?;
-            let is_aliases = name == Self::ALIASES.as_bytes();
-            rest = behind;
-            for _ in 0..values {
-                let (value, behind) = codec::decode_first::<&[u8]>(rest).ok()?;
-                rest = behind;
-                if is_aliases {
-                    aliases.push(std::str::from_utf8(value).ok()?);
+        // Few sessions have aliases, and a search is much cheaper than a walk.
+        if ALIASES_FINDER.find(rest).is_some() {
+            walk_attributes(rest, attributes, |name, value| {
+                if name == Self::ALIASES.as_bytes() {
+                    aliases.extend(value.and_then(|value| std::str::from_utf8(value).ok()));
                 }
-            }
-            if is_aliases {
-                break;
-            }
+            })?;
         }
         Some(Self {
             principal,
@@ -68,6 +64,27 @@ impl<'a> SessionOwner<'a> {
             aliases,
         })
     }
+}
+
+static ALIASES_FINDER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(SessionOwner::ALIASES));
+
+/// Calls `visit` with the name of each attribute, and again for each of its values. Returns the bytes after them.
+fn walk_attributes<'a>(
+    mut rest: &'a [u8],
+    attributes: u64,
+    mut visit: impl FnMut(&'a [u8], Option<&'a [u8]>),
+) -> Option<&'a [u8]> {
+    for _ in 0..attributes {
+        let ((name, values), behind) = codec::decode_first::<(&[u8], u64)>(rest).ok()?;
+        rest = behind;
+        visit(name, None);
+        for _ in 0..values {
+            let (value, behind) = codec::decode_first::<&[u8]>(rest).ok()?;
+            rest = behind;
+            visit(name, Some(value));
+        }
+    }
+    Some(rest)
 }
 
 impl BodyFacts {
@@ -85,38 +102,61 @@ impl BodyFacts {
         if bytes.len() > limits::TICKET_BODY_MAX {
             return Err(DecodeError::TooLarge);
         }
-        match codec::decode_first::<Session<'_>>(bytes) {
-            Ok((session, behind)) => {
-                Fields::decode(behind)?;
-                session.facts().ok_or(DecodeError::Rule)
-            }
-            Err(_) => TicketBody::decode(bytes).map(|body| Self {
-                key: body.key(),
-                kind: body.kind(),
-                hard_expiry: body.hard_expiry,
-                idle_ms: body.idle_ms,
-            }),
+        if let Some(facts) = Self::of_session(bytes) {
+            return Ok(facts);
         }
+        TicketBody::decode(bytes).map(|body| Self {
+            key: body.key(),
+            kind: body.kind(),
+            hard_expiry: body.hard_expiry,
+            idle_ms: body.idle_ms,
+        })
+    }
+
+    /// `None` unless it is the valid body of a session.
+    fn of_session(bytes: &[u8]) -> Option<Self> {
+        let (head, rest) = codec::decode_first::<SessionHead<'_>>(bytes).ok()?;
+        let PayloadHead::Tgt { attributes, .. } = head.payload;
+        let mut is_text = true;
+        let rest = walk_attributes(rest, attributes, |name, value| {
+            let text = value.unwrap_or(name);
+            is_text &= text.is_ascii() || std::str::from_utf8(text).is_ok();
+        })?;
+        let (_, fields) = codec::decode_first::<SessionTail<'_>>(rest).ok()?;
+        Fields::decode(fields).ok()?;
+        let id = std::str::from_utf8(head.id).ok()?;
+        let times = [head.created, head.hard_expiry, head.idle_ms];
+        let is_valid = is_text
+            && TicketId::kind_of_sound(id) == Some(TicketKind::Tgt)
+            && head.ancestors.is_empty()
+            && head.view.is_empty()
+            && times.iter().all(|moment| *moment <= limits::WALL_MAX);
+        is_valid.then(|| Self {
+            key: TicketKey::of(id),
+            kind: TicketKind::Tgt,
+            hard_expiry: head.hard_expiry,
+            idle_ms: head.idle_ms,
+        })
     }
 }
 
 /// The first fields of a [`TicketBody`].
 #[derive(SchemaRead)]
 struct First<'a> {
-    _id: &'a str,
+    _id: &'a [u8],
     _created: TicketTime,
     hard_expiry: TicketTime,
 }
 
-/// A [`Session`] up to the number of its attributes.
+/// The [`TicketBody`] of a session, up to the number of its attributes. Other kinds do not decode as one.
 #[derive(SchemaRead)]
 struct SessionHead<'a> {
-    _id: &'a [u8],
+    id: &'a [u8],
     created: TicketTime,
-    _hard_expiry: TicketTime,
-    _idle_ms: u64,
-    _ancestors: Vec<TicketKey>,
-    _view: Vec<Member>,
+    hard_expiry: TicketTime,
+    idle_ms: u64,
+    ancestors: Vec<TicketKey>,
+    view: Vec<Member>,
     _key_id: u32,
     payload: PayloadHead<'a>,
 }
@@ -126,46 +166,11 @@ enum PayloadHead<'a> {
     Tgt { principal: &'a str, attributes: u64 },
 }
 
-/// A [`TicketBody`] with the payload of a session. Other kinds do not decode as one.
+/// What follows the attributes of a session.
 #[derive(SchemaRead)]
-struct Session<'a> {
-    id: &'a str,
-    created: TicketTime,
-    hard_expiry: TicketTime,
-    idle_ms: u64,
-    ancestors: Vec<TicketKey>,
-    view: Vec<Member>,
-    key_id: u32,
-    payload: Payload<'a>,
-}
-
-#[derive(SchemaRead)]
-enum Payload<'a> {
-    Tgt(#[expect(dead_code, reason = "decoding it is the check")] Tgt<'a>),
-}
-
-#[derive(SchemaRead)]
-struct Tgt<'a> {
-    principal: &'a str,
-    attributes: Vec<(&'a str, Vec<&'a str>)>,
-    authenticated_at: TicketTime,
-    handler: &'a str,
-    remember_me: bool,
-    client_address: &'a str,
-}
-
-impl Session<'_> {
-    fn facts(&self) -> Option<BodyFacts> {
-        let times = [self.created, self.hard_expiry, self.idle_ms];
-        let sound = TicketId::kind_of_sound(self.id) == Some(TicketKind::Tgt)
-            && self.ancestors.is_empty()
-            && self.view.is_empty()
-            && times.iter().all(|moment| *moment <= limits::WALL_MAX);
-        sound.then(|| BodyFacts {
-            key: TicketKey::of(self.id),
-            kind: TicketKind::Tgt,
-            hard_expiry: self.hard_expiry,
-            idle_ms: self.idle_ms,
-        })
-    }
+struct SessionTail<'a> {
+    _authenticated_at: TicketTime,
+    _handler: &'a str,
+    _remember_me: bool,
+    _client_address: &'a str,
 }

@@ -2,6 +2,7 @@
 //! work per turn.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,8 +41,8 @@ const REST: u64 = 1_000;
 /// each other.
 const CROWD: usize = 4;
 
-/// Longest sleep, so that a stopped clock source cannot stall the loop for ever.
-const NAP_MAX: Duration = Duration::from_millis(250);
+/// Longest sleep in microseconds, so that a stopped clock source cannot stall the loop for ever.
+const NAP_MAX: Micros = 250_000;
 
 struct EventLoop<'a, T> {
     engine: Engine,
@@ -172,25 +173,37 @@ impl<T: Transport> EventLoop<'_, T> {
     async fn run(mut self) -> bool {
         let mut notes = self.inbox.shared.board.others();
         notes.mark_changed();
+        let mut alarm = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut alarm_at = None;
         while !self.outlasted {
-            let wake = self.nap();
-            tokio::select! {
-                biased;
-                event = self.events.recv() => match event {
-                    Some(event) => self.take_events(event),
-                    None => break,
-                },
-                Some(ring) = self.inbox.keyrings.recv() => self.take_keys(ring),
-                job = self.inbox.jobs.recv() => match job {
-                    Some(job) => self.take_jobs(job),
-                    None => break,
-                },
-                Ok(()) = notes.changed() => {
-                    let notices = notices::read_all(&notes.borrow_and_update());
-                    self.input(Input::Notices(notices));
-                }
-                () = tokio::time::sleep(wake) => self.input(Input::Tick),
+            // An early tick does no harm, and costs less than a new timer for every turn.
+            let wake_at = self.engine.next_wake().unwrap_or(Micros::MAX);
+            if alarm_at.is_none_or(|at| wake_at < at) {
+                let now = self.inbox.clock.mono();
+                let nap = wake_at.saturating_sub(now).min(NAP_MAX);
+                alarm.set(tokio::time::sleep(Duration::from_micros(nap)));
+                alarm_at = Some(now + nap);
             }
+            tokio::select! {
+                            biased;
+                            event = self.events.recv() => match event {
+                                Some(event) => self.take_events(event),
+                                None => break,
+                            },
+                            Some(ring) = self.inbox.keyrings.recv() => self.take_keys(ring),
+                            job = self.inbox.jobs.recv() => match job {
+                                Some(job) => self.take_jobs(job),
+                                None => break,
+                            },
+                            Ok(()) = notes.changed() => {
+                                let notices = notices::read_all(&notes.borrow_and_update());
+                                self.input(Input::Notices(notices));
+                            }
+                            () = &mut alarm => {
+             alarm_at = None;
+             self.input(Input::Tick);
+            }
+                        }
             // However much the network delivers, requests and new keys have their turn.
             if let Ok(job) = self.inbox.jobs.try_recv() {
                 self.take_jobs(job);
@@ -208,7 +221,7 @@ impl<T: Transport> EventLoop<'_, T> {
 
     /// Answers, and pauses briefly where [`rest`] says so.
     async fn rest(&mut self) {
-        let since = self.inbox.clock.mono().saturating_sub(self.sent_at);
+        let since = self.engine.last_input_at().saturating_sub(self.sent_at);
         if let Some(pause) = rest(self.hurried, since, self.engine.tickets_under_way()) {
             self.answer();
             tokio::time::sleep(pause).await;
@@ -219,7 +232,7 @@ impl<T: Transport> EventLoop<'_, T> {
     /// calls cost nearly as much for a batch of one delta as for one of fifty, and a client that gets an
     /// answer often asks again at once.
     async fn gather(&mut self) {
-        let end = self.inbox.clock.mono() + GATHER;
+        let mut end = None;
         loop {
             self.answer();
             tokio::task::yield_now().await;
@@ -231,7 +244,8 @@ impl<T: Transport> EventLoop<'_, T> {
             if let Some(job) = job {
                 self.take_jobs(job);
             }
-            if !came || self.inbox.clock.mono() >= end {
+            let now = self.engine.last_input_at();
+            if !came || now >= *end.get_or_insert(now + GATHER) {
                 return;
             }
         }
@@ -255,12 +269,6 @@ impl<T: Transport> EventLoop<'_, T> {
             // The request may have been cancelled; the engine's work still counts.
             answer.send(reply).ok();
         }
-    }
-
-    fn nap(&self) -> Duration {
-        let now = self.inbox.clock.mono();
-        let wake = self.engine.next_wake().unwrap_or(u64::MAX);
-        Duration::from_micros(wake.saturating_sub(now)).min(NAP_MAX)
     }
 
     fn input(&mut self, input: Input) {
@@ -413,7 +421,7 @@ impl<T: Transport> EventLoop<'_, T> {
         }
         self.hurried = false;
         if !mail.is_empty() {
-            self.sent_at = self.inbox.clock.mono();
+            self.sent_at = self.engine.last_input_at();
         }
         for (to, messages) in mail {
             for message in &messages {

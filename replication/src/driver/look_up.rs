@@ -44,7 +44,7 @@ impl Handle {
 
     /// Like [`Handle::look_up`], for a ticket that an authentic value names.
     pub async fn look_up_key(&self, key: TicketKey) -> LookUp {
-        let mut asked = Vec::with_capacity(QUESTIONS_MAX);
+        let mut asked = Vec::new();
         let (mut complete, mut unanimous) = (true, true);
         loop {
             let (found, about) = self.judge(&key);

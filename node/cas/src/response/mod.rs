@@ -40,11 +40,11 @@ impl Format {
     }
 
     fn media_type(self) -> HeaderValue {
-        HeaderValue::from_static(match self {
-            Self::Xml => "application/xml;charset=UTF-8",
-            Self::Json(_) => "application/json",
-            Self::Plain => "text/plain;charset=UTF-8",
-        })
+        match self {
+            Self::Xml => const { HeaderValue::from_static("application/xml;charset=UTF-8") },
+            Self::Json(_) => const { HeaderValue::from_static("application/json") },
+            Self::Plain => const { HeaderValue::from_static("text/plain;charset=UTF-8") },
+        }
     }
 }
 
@@ -81,8 +81,8 @@ fn answer(body: String, failure: Option<&Failure>, format: Format, https: bool) 
         *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     }
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, format.media_type());
     headers::of_any(headers, https);
+    headers.insert(header::CONTENT_TYPE, format.media_type());
     response
 }
 

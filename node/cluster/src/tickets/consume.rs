@@ -118,8 +118,10 @@ impl Replica {
     /// if the cluster changes its keys before the request is sent again.
     pub(super) fn claim_id(&self, request: &ClaimRequest<'_>) -> ClaimId {
         let ring = self.keyring();
+        // The current key comes first, and needs no check: it is the default.
         let made_with = ring
             .iter()
+            .skip(1)
             .find(|key| request.ticket.is_genuine(key.subkey(Purpose::TicketCheck)))
             .unwrap_or_else(|| ring.current());
         claim_id(made_with.subkey(Purpose::Claim), request)

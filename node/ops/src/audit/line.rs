@@ -93,6 +93,15 @@ impl Line {
 
     fn address(&mut self, key: &str, ip: Option<IpAddr>) {
         match ip {
+            // `Display` of an IPv4 address costs as much as four other members.
+            Some(IpAddr::V4(ip)) => {
+                self.0.extend_from_slice(key.as_bytes());
+                for (before, octet) in b"\"...".iter().zip(ip.octets()) {
+                    self.0.push(*before);
+                    self.0.extend(itoa::Buffer::new().format(octet).bytes());
+                }
+                self.0.push(b'"');
+            }
             Some(ip) => self.plain_member(key, ip),
             None => self.member(key, "local"),
         }
@@ -143,26 +152,18 @@ pub fn masked(text: &str) -> String {
 }
 
 fn mask(text: &str) -> Cow<'_, str> {
-    // Every ticket prefix has this letter.
-    if all_bytes(text, |byte| byte != b'T') {
-        return Cow::Borrowed(text);
-    }
     let mut out = String::new();
-    let bytes = text.as_bytes();
     // The text before `kept` is in `out` already.
-    let (mut kept, mut at) = (0, 0);
-    while let Some(byte) = bytes.get(at) {
-        // Every ticket prefix begins with one of these letters.
-        let may_begin = matches!(byte, b'P' | b'T' | b'S')
-            && (at == kept || begins_word(text.get(..at).unwrap_or_default()));
-        let found = may_begin.then(|| ticket(text.get(at..)?)).flatten();
-        if let Some((id, after)) = found {
-            out.push_str(text.get(kept..at).unwrap_or_default());
+    let mut kept = 0;
+    // Every ticket prefix begins with one of these letters.
+    for at in memchr::memchr3_iter(b'P', b'T', b'S', text.as_bytes()) {
+        let (before, rest) = text.split_at(at);
+        if (at == kept || (at > kept && begins_word(before)))
+            && let Some((id, after)) = ticket(rest)
+        {
+            out.push_str(before.get(kept..).unwrap_or_default());
             out.push_str(&id);
             kept = text.len() - after.len();
-            at = kept;
-        } else {
-            at += 1;
         }
     }
     if kept == 0 {

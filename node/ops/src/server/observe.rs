@@ -69,7 +69,8 @@ impl RequestMetrics {
     }
 }
 
-/// Request extension by which the listener marks a request that exceeded its time limit and gets 503.
+/// Request extension by which the listener marks a request that exceeded its time limit and gets 503. That ends the
+/// connection, so its requests share one mark.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TimeUp(Arc<AtomicBool>);
 
@@ -95,6 +96,11 @@ pub struct Observation {
 }
 
 impl Observation {
+    /// When the request arrived.
+    pub fn started(&self) -> Instant {
+        self.started
+    }
+
     /// Counts the request with the status of its answer.
     pub fn finish(mut self, response: &Response) {
         self.code = Some(response.status());

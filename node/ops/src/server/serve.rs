@@ -278,12 +278,19 @@ impl Connection {
         let stage = self.stage.clone();
         let (peer, is_primary) = (self.peer, self.is_primary);
         let state = shared.clone();
+        let time_up = TimeUp::default();
         let service = service_fn(move |mut request: Request<Incoming>| {
             if is_primary {
                 request.extensions_mut().insert(OnPrimaryPort);
             }
             let guard = state.enter();
-            let answer = answer(router.clone(), request, peer, Arc::clone(&options));
+            let answer = answer(
+                router.clone(),
+                request,
+                peer,
+                time_up.clone(),
+                Arc::clone(&options),
+            );
             let stage = stage.clone();
             async move {
                 let mut response = answer.await;
@@ -327,6 +334,7 @@ async fn answer(
     mut router: Router,
     request: Request<Incoming>,
     peer: Peer,
+    time_up: TimeUp,
     options: Arc<Options>,
 ) -> Response {
     let (head, body) = request.into_parts();
@@ -337,7 +345,6 @@ async fn answer(
     };
     let mut request = Request::from_parts(head, body);
     request.extensions_mut().insert(peer);
-    let time_up = TimeUp::default();
     request.extensions_mut().insert(time_up.clone());
     let answered = {
         let work = std::pin::pin!(router.call(request));

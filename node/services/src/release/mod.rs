@@ -366,6 +366,7 @@ impl ReleasePolicy {
 
 impl Merging {
     fn merge(self, into: &mut Attributes, more: Attributes) {
+        into.reserve(more.len());
         for (name, values) in more {
             let present = into
                 .iter_mut()

@@ -8,9 +8,8 @@ use std::time::Instant;
 
 use axum::body::Body;
 use axum::extract::{FromRequest, MatchedPath, Request};
-use axum::middleware::Next;
 use axum::response::Response;
-
+use castor_proto::ids::WallMs;
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request};
 use jiff::Timestamp;
 use tokio::runtime::Handle;
@@ -54,6 +53,8 @@ pub struct ClientInfo {
     pub request_id: String,
     /// When the request arrived.
     pub began: Instant,
+    /// The same in ticket time. All rules judge the request at this time.
+    pub arrived_at: WallMs,
     /// Whether the browser uses TLS.
     pub https: bool,
     /// The language in the parameter `locale`.
@@ -69,7 +70,7 @@ pub struct ClientInfo {
 }
 
 impl ClientInfo {
-    fn of(sso: &Sso, request: &Request) -> Self {
+    fn of(sso: &Sso, request: &Request, began: Instant) -> Self {
         let connection = request.extensions().get::<Peer>().map_or(
             Connection {
                 // The client is unknown, so it is not trusted as a proxy.
@@ -86,15 +87,19 @@ impl ClientInfo {
         let header = http.request_id_header.as_ref().map(|h| &h.0);
         let client =
             client_ip::client(connection, request.headers(), &http.trusted_proxies, header);
-        let request_id = client.request_id.clone().unwrap_or_else(|| {
-            let bytes: [u8; 16] = sso.rng.bytes();
-            format!("{:032x}", u128::from_be_bytes(bytes))
-        });
+        let random_id = || {
+            let mut digits = vec![0; 32];
+            // The length fits, and the digits are ASCII.
+            let _ = hex::encode_to_slice(sso.rng.bytes::<16>(), &mut digits);
+            String::from_utf8(digits).unwrap_or_default()
+        };
+        let request_id = client.request_id.clone().unwrap_or_else(random_id);
         Self {
             https: client.https || http.public_url.is_some(),
             client,
             request_id,
-            began: clock::monotonic(),
+            began,
+            arrived_at: sso.tickets.now(),
             locale: request.uri().query().and_then(language::locale_of),
             authn_method: request.uri().query().and_then(authn_method_of),
             program: program_of(sso.prefix(), request.uri().path()),
@@ -132,8 +137,13 @@ fn authn_method_of(query: &str) -> Option<String> {
 ///
 /// A request that changes something goes on after its client has disconnected: people close the page while it signs them
 /// out, and a proxy may stop waiting for a validation and ask another node.
-pub async fn identify(sso: &Sso, mut request: Request, next: Next) -> Response {
-    let client = ClientInfo::of(sso, &request);
+pub async fn identify<F: Future<Output = Response> + Send + 'static>(
+    sso: &Sso,
+    mut request: Request,
+    began: Instant,
+    handler: impl FnOnce(Request) -> F,
+) -> Response {
+    let client = ClientInfo::of(sso, &request, began);
     let matched = request.extensions().get::<MatchedPath>().cloned();
     let endpoint = matched.as_ref().map_or("other", MatchedPath::as_str);
     // The highest level, so that log lines of every level have the request id.
@@ -159,8 +169,8 @@ pub async fn identify(sso: &Sso, mut request: Request, next: Next) -> Response {
             let keep = sso.under_way(method, endpoint, request.uri().query());
             request.extensions_mut().insert(client);
             match keep {
-                Some(place) => ToTheEnd::new(place, next.run(request)).await,
-                None => next.run(request).await,
+                Some(place) => ToTheEnd::new(place, handler(request)).await,
+                None => handler(request).await,
             }
         } else {
             let context = RequestContext {
@@ -441,8 +451,8 @@ impl RequestContext<'_> {
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::FOUND;
         let headers = response.headers_mut();
-        headers.insert(header::LOCATION, location);
         headers::of_any(headers, self.client.https);
+        headers.insert(header::LOCATION, location);
         response
     }
 
@@ -481,10 +491,15 @@ impl RequestContext<'_> {
     /// The facts about the request that access rules use.
     pub fn access_request(&self) -> Asking<'_> {
         Asking {
-            now: self.sso.tickets.date_now(),
+            now: self.arrival_date(),
             address: self.client.client.address,
             headers: self.headers,
         }
+    }
+
+    /// When the request arrived, as users and services see it.
+    pub fn arrival_date(&self) -> WallMs {
+        self.sso.tickets.date(self.client.arrived_at)
     }
 
     /// The present date and time.

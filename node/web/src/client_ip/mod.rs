@@ -15,6 +15,9 @@ const HOPS_MAX: usize = 32;
 /// Longest request id that is accepted, in bytes.
 const REQUEST_ID_MAX: usize = 128;
 
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
 /// The connection on which a request came.
 #[derive(Debug, Clone, Copy)]
 pub struct Connection {
@@ -58,7 +61,7 @@ pub fn client(
             request_id: None,
         };
     }
-    let forwarded_proto = last(headers, "x-forwarded-proto");
+    let forwarded_proto = last(headers, &FORWARDED_PROTO);
     let request_id = request_id_header
         .and_then(|name| single(headers, name))
         .filter(|id| is_request_id(id))
@@ -74,12 +77,8 @@ pub fn client(
 }
 
 fn forwarded_for(headers: &HeaderMap, is_trusted: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
-    let lines: Vec<&str> = headers
-        .get_all("x-forwarded-for")
-        .iter()
-        .map(|line| line.to_str().unwrap_or("?"))
-        .collect();
-    let hops = lines.iter().rev().flat_map(|line| line.rsplit(','));
+    let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
+    let hops = lines.flat_map(|line| line.to_str().unwrap_or("?").rsplit(','));
     let mut nearest = None;
     for hop in hops.take(HOPS_MAX) {
         // No trusted proxy writes a malformed address, so the last good one counts.
@@ -109,7 +108,7 @@ fn parse_hop(text: &str) -> Option<IpAddr> {
 }
 
 /// The last value of a header that may be a list; the nearest proxy wrote it.
-fn last<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+fn last<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let line = headers.get_all(name).iter().next_back()?;
     line.to_str().ok()?.rsplit(',').next().map(str::trim)
 }

@@ -78,7 +78,7 @@ pub(super) fn authorize<'a>(
     service: Arc<RegisteredService>,
     purpose: Purpose,
 ) -> Result<Authorized<'a>, Denial> {
-    let now = context.sso.tickets.now();
+    let now = context.client.arrived_at;
     let check = |session: &Session, user: &Principal| {
         check_access(context, &service, user, &session.tgt.handler)
     };
@@ -150,6 +150,6 @@ pub(in crate::sign_in) fn accepts_session(
                 Participation::Always => session.last_used,
                 _ => tickets.last_ticket(session),
             },
-            now: tickets.now(),
+            now: context.client.arrived_at,
         })
 }

@@ -76,7 +76,7 @@ impl RequestContext<'_> {
         let policy = registered.map_or(&none, |registered| &registered.factors);
         let config = self.sso.config.load();
         let entry = Entry {
-            now: self.sso.tickets.date_now(),
+            now: self.arrival_date(),
             is_exempt: Authentication::of(principal).is_exempt(),
             protocol: self
                 .client

@@ -48,7 +48,7 @@ pub async fn find_session(context: &RequestContext<'_>, id: &TicketId) -> Found<
 pub(in crate::sign_in) async fn look_up(context: &RequestContext<'_>, id: &TicketId) -> Found {
     context.sso.tickets.session(id).await.map(|mut stored| {
         let mut session = Cow::Borrowed(&*stored);
-        expire_factors(context, &mut session, context.sso.tickets.now());
+        expire_factors(context, &mut session, context.client.arrived_at);
         if let Cow::Owned(expired) = session {
             *stored = expired;
         }
