@@ -4,6 +4,7 @@
 //! the store. A user is a short digest here, to keep the index small: now and then two users share one,
 //! so [`crate::Store::sessions_of`] compares the names. The aliases of a session are in the index as further names.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use castor_proto::ticket::{SessionOwner, TicketKey};
@@ -13,7 +14,7 @@ use crate::store::sync::Lock;
 /// One set for each value of a byte, each behind its own lock.
 const SETS: usize = 256;
 
-/// With 6 bytes for the user, a node of the set bootstraps an allocation of 256 bytes exactly.
+/// With 6 bytes for the user, a node of the set fills an allocation of 256 bytes exactly.
 const USER: usize = 6;
 const KEY: usize = 16;
 
@@ -21,7 +22,24 @@ const KEY: usize = 16;
 const SESSION_BYTES: i64 = 38;
 
 /// The user and the key of the session.
-type IndexEntry = [u8; USER + KEY];
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct IndexEntry([u8; USER + KEY]);
+
+/// The order of the bytes. The first eight nearly always decide, and need no call of `memcmp`.
+impl Ord for IndexEntry {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let head = |entry: &Self| entry.0.first_chunk().copied().map(u64::from_be_bytes);
+        head(self)
+            .cmp(&head(other))
+            .then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for IndexEntry {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 pub(crate) struct UserIndex {
     sets: Vec<Lock<BTreeSet<IndexEntry>>>,
@@ -57,7 +75,7 @@ impl UserIndex {
         let all = place(person, [0; KEY])..=place(person, [u8::MAX; KEY]);
         set.read(|places| {
             let keys = places.range(all).take(most).filter_map(|place| {
-                let (_, key) = place.split_last_chunk()?;
+                let (_, key) = place.0.split_last_chunk()?;
                 Some(TicketKey(*key))
             });
             keys.collect()
@@ -80,7 +98,7 @@ fn place(person: [u8; USER], key: [u8; KEY]) -> IndexEntry {
     let mut place = [0; USER + KEY];
     place[..USER].copy_from_slice(&person);
     place[USER..].copy_from_slice(&key);
-    place
+    IndexEntry(place)
 }
 
 #[cfg(all(test, not(feature = "shuttle")))]
