@@ -1,0 +1,136 @@
+//! The answers of a handler and of the chain.
+
+use castor_proto::ticket::Principal;
+
+use super::attributes::IncompleteSource;
+use super::{Identity, Notice, Weakness};
+
+/// Why a handler refuses a credential. For the audit record only: the user gets one text for most reasons.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rejection {
+    /// The user exists, but the password is wrong.
+    WrongPassword,
+    /// No handler knows the user.
+    UnknownUser,
+    /// The account is disabled.
+    Disabled,
+    /// The password has expired.
+    PasswordExpired,
+    /// The password must be changed first.
+    MustChange,
+    /// The account has expired.
+    AccountEnded,
+    /// Too many wrong passwords at the directory.
+    Locked,
+    /// The user may not sign in at this time of day.
+    OutsideHours,
+    /// The user may not sign in from this machine.
+    NotHere,
+    /// Several entries match the name.
+    Ambiguous,
+    /// The entry has no password.
+    NoPassword,
+    /// The directory does not let the user in, for another reason.
+    NotAllowed,
+}
+
+impl Rejection {
+    /// The word for metrics and audit record.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::WrongPassword => "wrong_password",
+            Self::UnknownUser => "unknown_user",
+            Self::Disabled => "disabled",
+            Self::PasswordExpired => "password_expired",
+            Self::MustChange => "must_change_password",
+            Self::AccountEnded => "account_ended",
+            Self::Locked => "locked",
+            Self::OutsideHours => "outside_hours",
+            Self::NotHere => "not_from_here",
+            Self::Ambiguous => "ambiguous",
+            Self::NoPassword => "no_password",
+            Self::NotAllowed => "not_allowed",
+        }
+    }
+}
+
+/// The answer of one handler.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// The credential is right.
+    Accepted(Principal, AccountDetails),
+    /// The credential is refused; after [`Rejection::UnknownUser`] the next handler is asked.
+    Rejected(Rejection),
+    /// The password is right but the user cannot sign in, and may learn why.
+    Told(Rejection),
+    /// Too many sign-ins are waiting.
+    Busy,
+    /// The source of the handler cannot decide, and why, for operators.
+    Unavailable(String),
+}
+
+/// What else a handler says about a user who may sign in.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AccountDetails {
+    /// What tells the user from others with this name.
+    pub identity: Identity,
+    /// A notice about the password.
+    pub notice: Option<Notice>,
+    /// Whether the password must be changed. Only an admission says so: a sign-in with that password is refused.
+    pub must_change: bool,
+}
+
+impl Verdict {
+    pub(crate) fn outcome(&self) -> &'static str {
+        match self {
+            Self::Accepted(..) => "accepted",
+            Self::Rejected(rejection) | Self::Told(rejection) => rejection.as_str(),
+            Self::Busy => "busy",
+            Self::Unavailable(_) => "unavailable",
+        }
+    }
+}
+
+/// The answer of the chain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Decision {
+    /// The credential is right.
+    Accepted {
+        /// The user.
+        principal: Principal,
+        /// The name of the handler that accepted it.
+        handler: &'static str,
+        /// A notice about the user's password.
+        notice: Option<Notice>,
+        /// The sources of attributes that did not answer in full.
+        without: Vec<IncompleteSource>,
+        /// The stable id of the account.
+        identity: Identity,
+    },
+    /// No handler accepts the credential.
+    Rejected(Rejection),
+    /// The password is right but the user cannot sign in, and may learn why.
+    Told {
+        /// The reason.
+        rejection: Rejection,
+        /// Whether the user can help themselves with [`crate::Chain::change_password`].
+        can_change: bool,
+    },
+    /// No decision is possible now, and why, for operators; the same credential may be accepted later.
+    NotNow(String),
+}
+
+/// The result of a change of password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NewPassword {
+    /// The new password is in force.
+    Taken,
+    /// The old one is wrong, or the account cannot be used.
+    Refused,
+    /// The rules of the source do not allow the new password.
+    NotGood(Weakness),
+    /// Passwords cannot be changed here.
+    NotHere,
+    /// The source does not answer.
+    NotNow,
+}
