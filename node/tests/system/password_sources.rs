@@ -88,6 +88,15 @@ fn status(demo: &Demo, name: &str, password: &str) -> u16 {
         .as_u16()
 }
 
+fn test_account(demo: &Demo, name: &str) -> String {
+    let tested = castor()
+        .args(["accounts", "test", name, "--config"])
+        .arg(demo.folder().join("node1/castor.toml"))
+        .output()
+        .expect("it runs");
+    String::from_utf8_lossy(&[tested.stdout, tested.stderr].concat()).into_owned()
+}
+
 #[test]
 fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_are_disabled() {
     let (bcrypt, argon2) = (
@@ -141,15 +150,10 @@ fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_ar
         assert!(matches!(status(&demo, name, PASSWORD), 401 | 403), "{name}");
     }
     assert_eq!(status(&demo, "ada", "wrong"), 401);
-    let config = demo.folder().join("node1/castor.toml");
-    let tested = castor()
-        .args(["accounts", "test", "bob", "--config"])
-        .arg(config)
-        .output()
-        .expect("it runs");
+    let tested = test_account(&demo, "bob");
     assert!(
-        String::from_utf8_lossy(&tested.stdout).contains("staff: no such user\nstudents: found"),
-        "{tested:?}"
+        tested.contains("staff: no such user\nstudents: found"),
+        "{tested}"
     );
 
     let (mut leaver, _) = log_in(&demo, "leaver");
@@ -181,6 +185,74 @@ fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_ar
     });
     bob.next_ticket(&demo.cluster.front, APP);
     ada.next_ticket(&demo.cluster.front, APP);
+}
+
+#[test]
+fn a_column_of_any_type_is_read_as_text_and_a_missing_one_is_named() {
+    let bcrypt = hash_by_php("PASSWORD_BCRYPT, ['cost' => 4]");
+    let staff = Database::postgres(&format!(
+        "CREATE SCHEMA portal;\n\
+         CREATE TABLE portal.account (id uuid DEFAULT gen_random_uuid(), username text, password text, disabled bit(1) DEFAULT B'0', \
+         seen timestamp DEFAULT '2024-02-29 13:05:09', pay numeric DEFAULT 12.50, rooms int[] DEFAULT '{{7,8}}', \
+         photo bytea DEFAULT decode('ff00', 'hex'), prefs jsonb DEFAULT '{{}}', place point DEFAULT point(1, 2));\n\
+         INSERT INTO portal.account (username, password) VALUES ('ada', '{bcrypt}');\n\
+         GRANT USAGE ON SCHEMA portal TO {USER};\nGRANT SELECT ON portal.account TO {USER};\n"
+    ));
+    let students = Database::mariadb(&format!(
+        "CREATE TABLE account (id INT DEFAULT 1, username VARCHAR(40), password BLOB, disabled BIT(1), born DATE DEFAULT '2001-02-03', \
+         seen DATETIME(6) DEFAULT '2024-02-29 13:05:09.25', midnight DATETIME DEFAULT '2024-03-01', stamp TIMESTAMP DEFAULT NOW(), \
+         span TIME DEFAULT '-26:03:04', term YEAR DEFAULT 2024, pay DECIMAL(5,2) DEFAULT 12.50, mask BIT(10) DEFAULT 513, prefs JSON, place POINT);\n\
+         INSERT INTO account (username, password, disabled, prefs, place) VALUES ('bob', '{bcrypt}', 0, '[]', POINT(1, 2)), \
+         ('off', '{bcrypt}', 1, NULL, NULL);\n"
+    ));
+    let postgres = format!(
+        "postgresql://{USER}@localhost:{}/postgres?options=-csearch_path%3Dportal",
+        staff.port
+    );
+    let mysql = format!("mysql://{USER}@localhost:{}/hr", students.port);
+    let all = "query = 'SELECT * FROM account WHERE username = {user}'";
+    let typo = "query = 'SELECT 1 AS id, username, password, disabled FROM account WHERE id = 1 AND disabled = 0 AND {user} = 42', attributes = ['emial']";
+    let tables = [
+        table(
+            &staff,
+            "staff",
+            &postgres,
+            &format!("{all}, attributes = ['seen', 'pay', 'rooms']"),
+        ),
+        table(
+            &students,
+            "students",
+            &mysql,
+            &format!(
+                "{all}, attributes = ['born', 'seen', 'midnight', 'span', 'term', 'pay', 'mask']"
+            ),
+        ),
+        table(&students, "typo", &mysql, typo),
+    ];
+    let (demo, _services) = start(&format!("authn.sql=[{}]", tables.join(", ")));
+
+    let (ada, bob) = (log_in(&demo, "ada").1, log_in(&demo, "bob").1);
+    assert_eq!(ada["attributes"]["rooms"], json!(["7", "8"]));
+    for (user, name, value) in [
+        (&ada, "seen", "2024-02-29T13:05:09"),
+        (&ada, "pay", "12.50"),
+        (&bob, "born", "2001-02-03"),
+        (&bob, "seen", "2024-02-29 13:05:09.250000"),
+        (&bob, "midnight", "2024-03-01 00:00:00"),
+        (&bob, "span", "-26:03:04"),
+        (&bob, "term", "2024"),
+        (&bob, "pay", "12.50"),
+        (&bob, "mask", "513"),
+    ] {
+        assert_eq!(user["attributes"][name], json!([value]), "{user}");
+    }
+    assert!(matches!(status(&demo, "off", PASSWORD), 401 | 403));
+    assert_eq!(status(&demo, "42", PASSWORD), 503);
+    let tested = test_account(&demo, "42");
+    assert!(
+        tested.contains("no column emial: add it to the query, or remove it from attributes"),
+        "{tested}"
+    );
 }
 
 #[test]

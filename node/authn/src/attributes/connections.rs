@@ -20,6 +20,7 @@ use sqlx::{
     PgConnection,
 };
 
+use super::errors::{ConnectError, OpenError, database_message};
 use crate::ldap::secret;
 use castor_config as config;
 use castor_config::clock;
@@ -46,40 +47,29 @@ impl std::fmt::Debug for DatabaseAddress {
 
 impl DatabaseAddress {
     /// Parses the address and reads the files that belong to it.
-    pub(super) fn of(settings: &config::DatabaseSettings<'_>) -> Result<Self, String> {
+    pub(super) fn of(settings: &config::DatabaseSettings<'_>) -> Result<Self, OpenError> {
         let url = settings.url;
-        let wrong = |says: &str| {
-            Err(format!(
-                "url: {says}, such as postgresql://castor@db.example.edu/hr"
-            ))
-        };
-        let Some(parts) = Url::parse(url) else {
-            return wrong("is not a valid URL: use a database URL");
-        };
+        let parts = Url::parse(url).ok_or(OpenError::MalformedUrl)?;
         let (scheme, rest) = (parts.scheme(), parts.without_scheme());
         if !["postgresql", "postgres", "mysql", "mariadb"].contains(&scheme) {
-            return wrong("has an unsupported scheme: use a postgresql:// or mysql:// URL");
+            return Err(OpenError::UnsupportedScheme);
         }
         // Not the authority alone: a password may contain a slash.
         let account = rest.split_once('@').map(|(account, _)| account);
         if account.is_some_and(|account| account.contains(':')) || rest.contains("password=") {
-            return wrong(
-                "contains a password: move it to password_file, and use a URL with only the user \
-                 name",
-            );
+            return Err(OpenError::PasswordInUrl);
         }
         if account.is_none_or(str::is_empty) {
-            return wrong("has no user name: put one before the host");
+            return Err(OpenError::NoUser);
         }
         let password = match settings.password_file {
-            Some(path) => Some(secret(path).map_err(|says| format!("password_file: {says}"))?),
+            Some(path) => Some(secret(path).map_err(OpenError::PasswordFile)?),
             None => None,
         };
         let authorities = settings.ca_file.map(authorities).transpose()?;
-        let told = |error: sqlx::Error| format!("url: {error}");
         let (place, is_local) = match scheme {
             "postgresql" | "postgres" => {
-                let mut options = PgConnectOptions::from_str(url).map_err(told)?;
+                let mut options = PgConnectOptions::from_str(url)?;
                 let is_local = is_local(options.get_host()) || options.get_socket().is_some();
                 options = options
                     .application_name("castor")
@@ -98,7 +88,7 @@ impl DatabaseAddress {
                 (Self::Postgres(Box::new(options)), is_local)
             }
             _ => {
-                let mut options = MySqlConnectOptions::from_str(url).map_err(told)?;
+                let mut options = MySqlConnectOptions::from_str(url)?;
                 let is_local = is_local(options.get_host()) || options.get_socket().is_some();
                 options = options.charset("utf8mb4").ssl_mode(match settings.tls {
                     true => MySqlSslMode::VerifyIdentity,
@@ -114,7 +104,7 @@ impl DatabaseAddress {
             }
         };
         let is_allowed = (settings.tls || is_local).then_some(place);
-        is_allowed.ok_or_else(|| "tls: can be false only for a database on this host".to_owned())
+        is_allowed.ok_or(OpenError::RemoteWithoutTls)
     }
 
     /// Connects to the first address that answers. The certificate must have the name nevertheless.
@@ -184,9 +174,9 @@ fn is_local(host: &str) -> bool {
     })
 }
 
-fn authorities(path: &Path) -> Result<Vec<u8>, String> {
+fn authorities(path: &Path) -> Result<Vec<u8>, OpenError> {
     let text = config::pem::read_certificate_text(path).map(String::into_bytes);
-    text.map_err(|error| format!("ca_file: {}: {error}", path.display()))
+    text.map_err(|error| OpenError::CaFile(path.to_owned(), error))
 }
 
 /// One connection.
@@ -194,14 +184,6 @@ fn authorities(path: &Path) -> Result<Vec<u8>, String> {
 pub(super) enum Connection {
     Postgres(Box<PgConnection>),
     MySql(Box<MySqlConnection>),
-}
-
-/// The message of a database or its client, without the lines that name their source code.
-pub(super) fn database_message(error: &sqlx::Error) -> String {
-    match error {
-        sqlx::Error::Database(error) => error.message().to_owned(),
-        other => other.to_string(),
-    }
 }
 
 /// Counters of failures.
@@ -274,9 +256,9 @@ impl Maker {
 
 impl managed::Manager for Maker {
     type Type = Connection;
-    type Error = String;
+    type Error = ConnectError;
 
-    async fn create(&self) -> Result<Connection, String> {
+    async fn create(&self) -> Result<Connection, ConnectError> {
         let made = self.connect().await;
         made.map_err(|error| {
             self.counters.failures.fetch_add(1, Relaxed);
@@ -284,11 +266,9 @@ impl managed::Manager for Maker {
             // The library reports TLS problems as several kinds of errors.
             let is_of_tls = matches!(error, sqlx::Error::Tls(_)) || says.contains("certificate");
             if self.is_encrypted && is_of_tls {
-                format!(
-                    "TLS: {says}; check ca_file, the host in url, and whether the server's certificate has expired"
-                )
+                ConnectError::Tls(says)
             } else {
-                says
+                ConnectError::Failed(says)
             }
         })
     }
@@ -297,7 +277,7 @@ impl managed::Manager for Maker {
         &self,
         connection: &mut Connection,
         metrics: &Metrics,
-    ) -> RecycleResult<String> {
+    ) -> RecycleResult<ConnectError> {
         let is_worth = self
             .given_up()
             .is_none_or(|moment| metrics.created > moment);

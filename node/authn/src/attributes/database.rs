@@ -7,16 +7,13 @@ use castor_proto::ticket::Principal;
 use deadpool::managed::{self, PoolError};
 use prometheus::core::Collector;
 use serde_json::Value;
-use sqlx::mysql::MySqlRow;
-use sqlx::{AssertSqlSafe, Column as _, Executor as _, Row as _, TypeInfo as _, ValueRef as _};
+use sqlx::{AssertSqlSafe, Executor as _, Row as _};
 use tokio::time::timeout;
 
-use super::connections::{
-    Connection, Connections, Counters, DatabaseAddress, Maker, database_message,
-};
+use super::connections::{Connection, Connections, Counters, DatabaseAddress, Maker};
+use super::errors::{FetchError, OpenError};
 use super::query::{Dialect, Query};
-use super::{Attributes, merge};
-use crate::ldap::shown;
+use super::{Attributes, merge, mysql};
 use castor_config::{DatabaseSettings, Merge};
 
 /// Most rows for one user.
@@ -52,14 +49,14 @@ pub(crate) struct Database {
 
 impl Database {
     /// Reads the settings without connecting.
-    pub(crate) fn open(settings: &DatabaseSettings<'_>) -> Result<Self, String> {
+    pub(crate) fn open(settings: &DatabaseSettings<'_>) -> Result<Self, OpenError> {
         let place = DatabaseAddress::of(settings)?;
         let (dialect, [before, after]) = match &place {
             DatabaseAddress::Postgres(_) => (Dialect::Postgres, POSTGRES),
             DatabaseAddress::MySql(_) => (Dialect::MySql, MYSQL),
         };
         let query = Query::parse(settings.query, dialect);
-        let mut query = query.map_err(|says| format!("query: {says}"))?;
+        let mut query = query.map_err(OpenError::Query)?;
         query.sql = format!("{before}{}{after}{ROWS_MAX}", query.sql);
         let answer_time = settings.answer_time;
         let maker = Maker::new(place, settings.tls, answer_time);
@@ -70,7 +67,7 @@ impl Database {
             .runtime(deadpool::Runtime::Tokio1)
             .build();
         Ok(Self {
-            pool: pool.map_err(|error| error.to_string())?,
+            pool: pool?,
             counters,
             query,
             columns: None,
@@ -103,7 +100,7 @@ impl Database {
     }
 
     /// The attributes of the user with these parameters.
-    pub(super) async fn ask(self: &Arc<Self>, values: &[String]) -> Result<Answer, String> {
+    pub(super) async fn ask(self: &Arc<Self>, values: &[String]) -> Result<Answer, FetchError> {
         let rows = self.fetch(values).await?;
         let is_truncated = rows.len() >= ROWS_MAX;
         Ok(Answer {
@@ -116,24 +113,30 @@ impl Database {
     pub(crate) async fn fetch(
         self: &Arc<Self>,
         values: &[String],
-    ) -> Result<Vec<Attributes>, String> {
+    ) -> Result<Vec<Attributes>, FetchError> {
         let (database, values) = (Arc::clone(self), values.to_vec());
         // Goes on after the request has ended, because a connection in the middle of an answer cannot be used again.
         let asked = tokio::spawn(async move { database.rows(&values).await });
-        asked.await.map_err(|error| error.to_string())?
+        asked.await?
     }
 
-    async fn rows(&self, values: &[String]) -> Result<Vec<Attributes>, String> {
-        let server = self.pool.manager().server();
-        let late = || format!("{server}: no answer within {:?}", self.answer_time);
+    async fn rows(&self, values: &[String]) -> Result<Vec<Attributes>, FetchError> {
+        let server = || self.pool.manager().server();
+        let late = || FetchError::Late {
+            server: server(),
+            limit: self.answer_time,
+        };
         let mut connection = match timeout(self.answer_time, self.pool.get()).await {
             Ok(Ok(connection)) => connection,
-            Ok(Err(PoolError::Backend(error))) => return Err(format!("{server}: {error}")),
+            Ok(Err(PoolError::Backend(cause))) => {
+                return Err(FetchError::Unreachable {
+                    server: server(),
+                    cause,
+                });
+            }
             Ok(Err(_)) => {
                 self.counters.count_timeout();
-                return Err(format!(
-                    "{server}: all connections are in use: raise connections, or find out why the database is slow"
-                ));
+                return Err(FetchError::Busy { server: server() });
             }
             Err(_) => return Err(late()),
         };
@@ -143,7 +146,10 @@ impl Database {
             drop(managed::Object::take(connection));
         }
         match rows {
-            Ok(rows) => rows.map_err(|error| format!("{server}: {error}")),
+            Ok(rows) => rows.map_err(|cause| FetchError::Failed {
+                server: server(),
+                cause,
+            }),
             Err(_) => Err(late()),
         }
     }
@@ -152,17 +158,15 @@ impl Database {
         &self,
         connection: &mut Connection,
         values: &[String],
-    ) -> Result<Vec<Attributes>, String> {
+    ) -> Result<Vec<Attributes>, sqlx::Error> {
         let sql = AssertSqlSafe(self.query.sql.clone());
-        let told = |error: sqlx::Error| database_message(&error);
         match connection {
             Connection::Postgres(connection) => {
                 // A pooler such as PgBouncer may give each transaction another connection to the database. So the limit for
                 // the query belongs to the transaction, and the prepared statement has no name.
                 let limit = self.answer_time.as_millis();
                 let begin = format!("BEGIN; SET LOCAL statement_timeout = {limit}");
-                let begun = connection.execute(AssertSqlSafe(begin)).await;
-                begun.map_err(told)?;
+                connection.execute(AssertSqlSafe(begin)).await?;
                 let mut query = sqlx::query(sql).persistent(false);
                 for value in values {
                     query = query.bind(value.as_str());
@@ -170,10 +174,10 @@ impl Database {
                 let rows = query.fetch_all(&mut **connection).await;
                 let end = if rows.is_ok() { "COMMIT" } else { "ROLLBACK" };
                 let ended = connection.execute(end).await;
-                let rows = rows.map_err(told)?;
-                ended.map_err(told)?;
+                let rows = rows?;
+                ended?;
                 let texts = rows.iter().map(|row| row.try_get::<Option<&str>, _>(0));
-                let texts: Vec<Option<&str>> = texts.collect::<Result<_, _>>().map_err(told)?;
+                let texts: Vec<Option<&str>> = texts.collect::<Result<_, _>>()?;
                 texts.into_iter().flatten().map(columns_of_json).collect()
             }
             Connection::MySql(connection) => {
@@ -181,14 +185,14 @@ impl Database {
                 for value in values {
                     query = query.bind(value.as_str());
                 }
-                let rows = query.fetch_all(&mut **connection).await.map_err(told)?;
-                rows.iter().map(columns_of_row).collect()
+                let rows = query.fetch_all(&mut **connection).await?;
+                rows.iter().map(mysql::read_row).collect()
             }
         }
     }
 
     /// The attributes of all rows, each value once.
-    fn collected(&self, rows: Vec<Attributes>) -> Result<Attributes, String> {
+    fn collected(&self, rows: Vec<Attributes>) -> Result<Attributes, FetchError> {
         let mut all = Attributes::new();
         for row in rows {
             let row = match &self.columns {
@@ -202,13 +206,11 @@ impl Database {
 }
 
 /// The attribute of a row that has the name in one column and the value in another.
-fn pair(row: &Attributes, name: &str, value: &str) -> Result<Attributes, String> {
+fn pair(row: &Attributes, name: &str, value: &str) -> Result<Attributes, FetchError> {
     let column = |wanted: &str| {
         let mut row = row.iter();
         let found = row.find(|(name, _)| name.eq_ignore_ascii_case(wanted));
-        let missing = || {
-            format!("the query returns no column {wanted:?}: check name_column and value_column")
-        };
+        let missing = || FetchError::NoPairColumn(wanted.to_owned());
         found.map(|(_, values)| values).ok_or_else(missing)
     };
     let (names, values) = (column(name)?, column(value)?);
@@ -216,9 +218,9 @@ fn pair(row: &Attributes, name: &str, value: &str) -> Result<Attributes, String>
     Ok(named.into_iter().collect())
 }
 
-fn columns_of_json(text: &str) -> Result<Attributes, String> {
+fn columns_of_json(text: &str) -> Result<Attributes, sqlx::Error> {
     let columns: serde_json::Map<String, Value> =
-        serde_json::from_str(text).map_err(|error| error.to_string())?;
+        serde_json::from_str(text).map_err(|error| sqlx::Error::Decode(error.into()))?;
     let columns = columns.into_iter().map(|(name, value)| {
         let values = match value {
             Value::Array(values) => values.into_iter().filter_map(scalar).collect(),
@@ -235,51 +237,6 @@ fn scalar(value: Value) -> Option<String> {
         Value::String(text) => Some(text),
         other => Some(other.to_string()),
     }
-}
-
-fn columns_of_row(row: &MySqlRow) -> Result<Attributes, String> {
-    let columns = row.columns().iter().enumerate().map(|(place, column)| {
-        let name = column.name().to_owned();
-        let told = |error: sqlx::Error| format!("column {name}: {error}");
-        let raw = row.try_get_raw(place).map_err(told)?;
-        if raw.is_null() {
-            return Ok((name, Vec::new()));
-        }
-        let kind = raw.type_info();
-        let text = match kind.name() {
-            "FLOAT" => row
-                .try_get::<f32, _>(place)
-                .map(|number| number.to_string()),
-            "DOUBLE" => row
-                .try_get::<f64, _>(place)
-                .map(|number| number.to_string()),
-            "YEAR" => row
-                .try_get_unchecked::<u16, _>(place)
-                .map(|year| year.to_string()),
-            kind if kind.ends_with("UNSIGNED") => {
-                let number = row.try_get_unchecked::<u64, _>(place);
-                number.map(|number| number.to_string())
-            }
-            kind if kind.ends_with("INT") || kind == "BOOLEAN" => {
-                let number = row.try_get_unchecked::<i64, _>(place);
-                number.map(|number| number.to_string())
-            }
-            "DATE" | "TIME" | "DATETIME" | "TIMESTAMP" | "BIT" | "GEOMETRY" | "VECTOR" => {
-                return Err(format!(
-                    "column {name} has type {}, not text: write CAST({name} AS CHAR) AS {name} in \
-                     the query",
-                    kind.name()
-                ));
-            }
-            _ => {
-                let bytes = row.try_get_unchecked::<&[u8], _>(place);
-                bytes.map(|bytes| shown(bytes, false))
-            }
-        };
-        let text = text.map_err(told)?;
-        Ok((name, vec![text]))
-    });
-    columns.collect()
 }
 
 #[cfg(test)]
@@ -299,7 +256,10 @@ mod tests {
             ["a b", "", "12.50", "true"]
         );
         let both = vec!["a".to_owned(), "b".to_owned()];
-        assert_eq!(pair(&row, "N", "V"), Ok(vec![("unit".to_owned(), both)]));
-        assert!(pair(&row, "name", "v").unwrap_err().contains("no column"));
+        assert_eq!(pair(&row, "N", "V").unwrap(), [("unit".to_owned(), both)]);
+        assert!(matches!(
+            pair(&row, "name", "v"),
+            Err(FetchError::NoPairColumn(_))
+        ));
     }
 }

@@ -6,7 +6,9 @@
 
 mod connections;
 pub(super) mod database;
+pub(super) mod errors;
 mod file;
+mod mysql;
 mod query;
 
 use std::collections::HashSet;
@@ -26,6 +28,7 @@ use castor_config::boxed;
 use castor_config::clock;
 use castor_config::{self as config, Merge};
 use database::{Answer, Database};
+pub use errors::OpenError;
 pub use file::People;
 
 /// Most bytes of answers in the cache of a source.
@@ -104,8 +107,8 @@ impl Source {
                 Kind::Ldap(Box::new(directory.map_err(wrong)?))
             }
             (None, None) => {
-                let database =
-                    Database::open(&settings.database().map_err(wrong)?).map_err(wrong)?;
+                let database = Database::open(&settings.database().map_err(wrong)?);
+                let database = database.map_err(|error| wrong(error.to_string()))?;
                 let pairs = settings
                     .name_column
                     .clone()
@@ -201,7 +204,10 @@ impl Source {
                 is_truncated: false,
             };
             let mut answer = match &self.kind {
-                Kind::Database(database) => database.ask(&key).await?,
+                Kind::Database(database) => database
+                    .ask(&key)
+                    .await
+                    .map_err(|error| error.to_string())?,
                 Kind::File(people) => people.get(&person.id),
                 Kind::Ldap(directory) => whole(directory.attributes_of(&person.id).await?),
             };

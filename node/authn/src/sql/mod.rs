@@ -14,6 +14,7 @@ use castor_proto::ticket::Principal;
 use prometheus::core::Collector;
 
 use super::attributes::database::{Database, ROWS_MAX};
+use super::attributes::errors::{FetchError, OpenError};
 use super::attributes::{Attributes, merge, normalize};
 use super::credential::USERNAME_MAX;
 use super::in_force::interned;
@@ -42,6 +43,14 @@ impl std::fmt::Debug for SqlAuthenticator {
     }
 }
 
+/// A database whose settings cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("authn.sql ({name}): {cause}")]
+pub struct UnusableDatabase {
+    name: String,
+    cause: OpenError,
+}
+
 /// A row without its attributes.
 #[derive(PartialEq, Eq)]
 struct Account {
@@ -56,13 +65,37 @@ struct Account {
 /// Why a name has no account that could be checked.
 enum Miss {
     Rejected(Rejection),
-    Unavailable(String),
+    Unavailable(ReadError),
 }
 
-impl From<String> for Miss {
-    fn from(says: String) -> Self {
-        Self::Unavailable(says)
+impl From<ReadError> for Miss {
+    fn from(error: ReadError) -> Self {
+        Self::Unavailable(error)
     }
+}
+
+/// Why the rows of a user cannot be read. The messages name columns and never their values.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    Fetch(FetchError),
+    #[error("the query returns {ROWS_MAX} rows or more for one user")]
+    TooManyRows,
+    #[error(
+        "the query returns no column {0}: add it to the query, or correct the setting that names it"
+    )]
+    NoColumn(String),
+    /// Leaving the attribute out would let the user pass a rule that denies by it.
+    #[error("the query returns no column {0}: add it to the query, or remove it from attributes")]
+    NoAttributeColumn(String),
+    #[error(
+        "the column {0} is neither true nor false: return a condition in its place, such as {0} IS NOT NULL"
+    )]
+    NotAFlag(String),
+    #[error("the column {0} is not a user name")]
+    NotAName(String),
+    #[error("the query must also find a user by the value of {0}")]
+    NotFindable(String),
 }
 
 impl SqlAuthenticator {
@@ -70,17 +103,19 @@ impl SqlAuthenticator {
     ///
     /// # Errors
     /// What is wrong, with the setting and a remedy.
-    pub fn open(settings: &UserDatabase, pool: Arc<HashPool>) -> Result<Self, String> {
-        let wrong = |says: String| format!("authn.sql ({}): {says}", settings.name);
-        let database = Database::open(&settings.database().map_err(wrong)?).map_err(wrong)?;
+    pub fn open(settings: &UserDatabase, pool: Arc<HashPool>) -> Result<Self, UnusableDatabase> {
+        let wrong = |cause| UnusableDatabase {
+            name: settings.name.clone(),
+            cause,
+        };
+        let wrong_time = |says| wrong(OpenError::Time(says));
+        let database = Database::open(&settings.database().map_err(wrong_time)?).map_err(wrong)?;
         if let Some(other) = database.lacks(&Principal::default()) {
-            return Err(wrong(format!(
-                "query: {{{other}}} is unknown before the login; use only {{user}}"
-            )));
+            return Err(wrong(OpenError::UnknownPlaceholder(other.to_owned())));
         }
         Ok(Self {
             name: interned(&settings.name),
-            absent_after: settings.absent_after().map_err(wrong)?,
+            absent_after: settings.absent_after().map_err(wrong_time)?,
             settings: settings.clone(),
             database: Arc::new(database),
             pool,
@@ -101,13 +136,14 @@ impl SqlAuthenticator {
         let mut rows = self
             .database
             .fetch(&self.database.values(&user).unwrap_or_default())
-            .await?;
+            .await
+            .map_err(ReadError::Fetch)?;
         if rows.len() >= ROWS_MAX {
-            return Err(format!("the query returns {ROWS_MAX} rows or more for one user").into());
+            return Err(ReadError::TooManyRows.into());
         }
         // Another user's email column must not capture a name.
         let has_name = |row: &Attributes| {
-            values_of(row, &self.settings.user_column).is_ok_and(|names| {
+            values_of(row, &self.settings.user_column).is_some_and(|names| {
                 names
                     .first()
                     .is_some_and(|one| composed(one.trim()) == user.id)
@@ -124,9 +160,11 @@ impl SqlAuthenticator {
                 return Err(Miss::Rejected(Rejection::Ambiguous));
             }
             for (column, name) in &wanted {
+                let values = values_of(row, column)
+                    .ok_or_else(|| ReadError::NoAttributeColumn(column.clone()))?;
                 merge(
                     &mut attributes,
-                    &vec![(name.clone(), values_of(row, column)?.to_vec())],
+                    &vec![(name.clone(), values.to_vec())],
                     Merge::Append,
                 );
             }
@@ -134,10 +172,12 @@ impl SqlAuthenticator {
         Ok((account, normalize(attributes)))
     }
 
-    fn read_account(&self, row: &Attributes) -> Result<Account, String> {
+    fn read_account(&self, row: &Attributes) -> Result<Account, ReadError> {
         let settings = &self.settings;
         let text = |column: &str| {
-            Ok::<_, String>(values_of(row, column)?.first().cloned().unwrap_or_default())
+            let text =
+                values_of(row, column).map(|values| values.first().cloned().unwrap_or_default());
+            text.ok_or_else(|| ReadError::NoColumn(column.to_owned()))
         };
         let optional = |column: &Option<String>| column.as_deref().map(text).transpose();
         let flag = |column: &Option<String>| match optional(column)?
@@ -148,17 +188,11 @@ impl SqlAuthenticator {
         {
             "" | "0" | "f" | "false" | "n" | "no" => Ok(false),
             "1" | "t" | "true" | "y" | "yes" => Ok(true),
-            _ => Err(format!(
-                "the column {} is neither true nor false",
-                column.as_deref().unwrap_or_default()
-            )),
+            _ => Err(ReadError::NotAFlag(column.clone().unwrap_or_default())),
         };
         let name = composed(text(&settings.user_column)?.trim()).into_owned();
         if name.is_empty() || name.len() > USERNAME_MAX || name.contains(char::is_control) {
-            return Err(format!(
-                "the column {} is not a user name",
-                settings.user_column
-            ));
+            return Err(ReadError::NotAName(settings.user_column.clone()));
         }
         Ok(Account {
             name,
@@ -216,21 +250,17 @@ impl SqlAuthenticator {
         }
         match self.find(&account.name).await {
             Ok((again, _)) if again.name == account.name => Ok(()),
-            Err(Miss::Unavailable(says)) => Err(says.into()),
-            _ => Err(format!(
-                "the query must also find a user by the value of {}",
-                self.settings.user_column
-            )
-            .into()),
+            Err(Miss::Unavailable(error)) => Err(error.into()),
+            _ => Err(ReadError::NotFindable(self.settings.user_column.clone()).into()),
         }
     }
 
     fn to_verdict(&self, result: Result<Verdict, Miss>) -> Verdict {
         result.unwrap_or_else(|miss| match miss {
             Miss::Rejected(rejection) => Verdict::Rejected(rejection),
-            Miss::Unavailable(says) => {
-                self.log_failure(&says);
-                Verdict::Unavailable(format!("authn.sql: the database {}: {says}", self.name))
+            Miss::Unavailable(error) => {
+                self.log_failure(&error.to_string());
+                Verdict::Unavailable(format!("authn.sql: the database {}: {error}", self.name))
             }
         })
     }
@@ -336,11 +366,9 @@ fn accept(account: Account, attributes: Attributes) -> Verdict {
 }
 
 /// A database may have changed the case of a column's name.
-fn values_of<'a>(row: &'a Attributes, column: &str) -> Result<&'a [String], String> {
+fn values_of<'a>(row: &'a Attributes, column: &str) -> Option<&'a [String]> {
     let found = row
         .iter()
         .find(|(name, _)| name.eq_ignore_ascii_case(column));
-    found
-        .map(|(_, values)| values.as_slice())
-        .ok_or_else(|| format!("the query returns no column {column}"))
+    found.map(|(_, values)| values.as_slice())
 }

@@ -32,7 +32,7 @@ use castor_authn::sql::SqlAuthenticator;
 use castor_authn::{Authenticator, Credential, Notice, Verdict};
 use castor_config::clock::{Clock, Rng};
 use castor_config::{self as config, Config, Live};
-use castor_ops::outbound::{Outbound, OutboundMetrics, Trust};
+use castor_ops::outbound::{Outbound, OutboundMetrics, Trust, TrustError};
 use castor_services::authentication::is_mark;
 use castor_services::service_url::ServiceUrl;
 use castor_services::trial::{Found, TrialPerson};
@@ -185,7 +185,7 @@ pub(super) fn run(args: &AccountsArgs) -> Done {
 }
 
 async fn call_hook(args: &TestArgs, config: &Config, report: &mut Report) -> Result<(), Failure> {
-    let outbound = open_outbound(config).map_err(Failure::Usage)?;
+    let outbound = open_outbound(config).map_err(|error| Failure::Usage(error.to_string()))?;
     let found = report
         .application
         .as_ref()
@@ -204,10 +204,18 @@ async fn call_hook(args: &TestArgs, config: &Config, report: &mut Report) -> Res
     Ok(())
 }
 
-fn open_outbound(config: &Config) -> Result<Outbound, String> {
-    let trust = Trust::from_settings(&config.outbound).map_err(|error| error.to_string())?;
-    let metrics = OutboundMetrics::register(&prometheus::Registry::new())
-        .map_err(|error| error.to_string())?;
+/// Why outbound requests cannot be made.
+#[derive(Debug, thiserror::Error)]
+enum OutboundError {
+    #[error(transparent)]
+    Trust(#[from] TrustError),
+    #[error(transparent)]
+    Metrics(#[from] prometheus::Error),
+}
+
+fn open_outbound(config: &Config) -> Result<Outbound, OutboundError> {
+    let trust = Trust::from_settings(&config.outbound)?;
+    let metrics = OutboundMetrics::register(&prometheus::Registry::new())?;
     Ok(Outbound::new(Live::new(config.clone()), trust, metrics))
 }
 
@@ -236,11 +244,11 @@ fn at_application(
 
 /// What can be opened: a missing password of one directory must not hide what the others say.
 fn usable<T>(
-    opened: impl Iterator<Item = Result<T, String>>,
+    opened: impl Iterator<Item = Result<T, impl ToString>>,
     unusable: &mut Vec<String>,
 ) -> Vec<T> {
     opened
-        .filter_map(|one| one.map_err(|why| unusable.push(why)).ok())
+        .filter_map(|one| one.map_err(|why| unusable.push(why.to_string())).ok())
         .collect()
 }
 
@@ -269,12 +277,10 @@ fn open_others(
         .0
         .iter()
         .map(|one| SqlAuthenticator::open(one, Arc::clone(&pool)));
-    let rest = config
-        .authn
-        .rest
-        .url
-        .iter()
-        .map(|url| RestAuthenticator::new(url, open_outbound(config)?));
+    let rest = config.authn.rest.url.iter().map(|url| {
+        let outbound = open_outbound(config).map_err(|error| error.to_string())?;
+        RestAuthenticator::new(url, outbound)
+    });
     Ok((usable(databases, unusable), usable(rest, unusable).pop()))
 }
 

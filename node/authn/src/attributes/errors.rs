@@ -1,0 +1,89 @@
+//! Why a database cannot be opened or asked. Each message names the setting or the remedy.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use castor_config::pem;
+
+const EXAMPLE: &str = "such as postgresql://castor@db.example.edu/hr";
+
+/// Why the settings of a database cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// `url` is not a URL.
+    #[error("url: is not a valid URL: use a database URL, {EXAMPLE}")]
+    MalformedUrl,
+    /// `url` is of another kind of database.
+    #[error("url: has an unsupported scheme: use a postgresql:// or mysql:// URL, {EXAMPLE}")]
+    UnsupportedScheme,
+    /// `url` contains a password.
+    #[error(
+        "url: contains a password: move it to password_file, and use a URL with only the user name, {EXAMPLE}"
+    )]
+    PasswordInUrl,
+    /// `url` has no user name.
+    #[error("url: has no user name: put one before the host, {EXAMPLE}")]
+    NoUser,
+    /// The driver refuses `url`.
+    #[error("url: {0}")]
+    RefusedUrl(#[from] sqlx::Error),
+    /// `password_file` is unreadable or empty.
+    #[error("password_file: {0}")]
+    PasswordFile(String),
+    /// `ca_file` has no readable certificates.
+    #[error("ca_file: {}: {}", .0.display(), .1)]
+    CaFile(PathBuf, pem::Error),
+    /// TLS is off for another host.
+    #[error("tls: can be false only for a database on this host")]
+    RemoteWithoutTls,
+    /// `query` is malformed.
+    #[error("query: {0}")]
+    Query(String),
+    /// The query for a password names an attribute.
+    #[error("query: {{{0}}} is unknown before the login; use only {{user}}")]
+    UnknownPlaceholder(String),
+    /// A time is malformed or out of range.
+    #[error("{0}")]
+    Time(String),
+    /// The connection pool cannot be built.
+    #[error(transparent)]
+    Pool(#[from] deadpool::managed::BuildError),
+}
+
+/// Why there is no connection, with the message of the database or its driver.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectError {
+    #[error(
+        "TLS: {0}; check ca_file, the host in url, and whether the server's certificate has expired"
+    )]
+    Tls(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Why a query has no result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    #[error("{server}: {cause}")]
+    Unreachable { server: String, cause: ConnectError },
+    #[error(
+        "{server}: all connections are in use: raise connections, or find out why the database is slow"
+    )]
+    Busy { server: String },
+    #[error("{server}: no answer within {limit:?}")]
+    Late { server: String, limit: Duration },
+    #[error("{server}: {}", database_message(.cause))]
+    Failed { server: String, cause: sqlx::Error },
+    #[error("the query returns no column {0:?}: check name_column and value_column")]
+    NoPairColumn(String),
+    #[error(transparent)]
+    Aborted(#[from] tokio::task::JoinError),
+}
+
+/// The message of a database or its client, without the lines that name their source code.
+pub(super) fn database_message(error: &sqlx::Error) -> String {
+    match error {
+        sqlx::Error::Database(error) => error.message().to_owned(),
+        other => other.to_string(),
+    }
+}
