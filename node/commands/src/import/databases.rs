@@ -1,4 +1,4 @@
-//! `cas.authn.jdbc.query[n].*`: makes a database with users from each group of properties.
+//! `cas.authn.jdbc.query[n].*` and `search[n].*`: makes a database with users from each group of properties.
 //!
 //! As for directories, the password of the database is never copied.
 
@@ -8,15 +8,17 @@ use regex::Regex;
 use toml::{Table, Value};
 
 use super::directories::{self, Part, password_file};
+use super::jdbc::{JdbcError, JdbcUrl};
 use super::judge::Outcome;
 use super::properties::{Placeholders, Property};
-use super::sources;
 use castor_config::value::Value as _;
 use castor_config::{HashFormat, UserDatabases};
 
 /// The key that these tables belong to.
 pub(super) const KEY: &str = "authn.sql";
-const BEGINS: &str = "cas.authn.jdbc.query";
+const BEGINS: &str = "cas.authn.jdbc.";
+const NO_ENCODE: &str = "cas.authn.jdbc.encode is not imported: Castor has no iterated digests and no static salt. For one iteration \
+     without a static salt, write [[authn.sql]] with hash_format, salt_column and salt_first = true";
 /// Fields that say nothing about who may log in.
 const OF_DRIVER: [&str; 17] = [
     "driverclass",
@@ -38,6 +40,39 @@ const OF_DRIVER: [&str; 17] = [
     "passwordencoder.strength",
 ];
 
+/// Why a group cannot be imported.
+#[derive(Debug, thiserror::Error)]
+enum GroupError {
+    #[error("{0} is missing")]
+    Missing(&'static str),
+    #[error("sql compares no column with the user name")]
+    NoUserColumn,
+    #[error(
+        "sql compares the password itself: return the hash instead, and name its column in field-password"
+    )]
+    ComparesPassword,
+    #[error("Castor cannot check the hashes of the password encoder {0}")]
+    UnsupportedEncoder(String),
+    #[error(transparent)]
+    Url(#[from] JdbcError),
+    #[error("{0}")]
+    RefusedByLoader(String),
+}
+
+/// The handlers of Apereo CAS that are imported, in the order in which they are asked.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Query,
+    Search,
+}
+
+/// A query and the columns that it must return.
+struct Query {
+    sql: String,
+    user_column: String,
+    password_column: String,
+}
+
 /// The values of one group by their fields, and their lines.
 #[derive(Default)]
 struct Group {
@@ -51,19 +86,21 @@ pub(super) fn found(
     placeholders: &Placeholders<'_>,
     outcomes: &mut [Outcome],
 ) -> Option<Value> {
-    let mut groups: BTreeMap<usize, Group> = BTreeMap::new();
+    let mut groups: BTreeMap<(Kind, usize), Group> = BTreeMap::new();
     for property in all {
         let canonical = property.canonical();
-        let Some((number, field)) = canonical
-            .strip_prefix(BEGINS)
-            .and_then(directories::numbered)
-        else {
+        let rest = canonical.strip_prefix(BEGINS).unwrap_or_default();
+        if rest.starts_with("encode") {
+            directories::refuse(outcomes, &[property.line], NO_ENCODE);
+        }
+        let kinds = [(Kind::Query, "query"), (Kind::Search, "search")];
+        let Some((kind, (number, field))) = kinds.into_iter().find_map(|(kind, word)| {
+            Some((kind, directories::numbered(rest.strip_prefix(word)?)?))
+        }) else {
             continue;
         };
-        let (group, file) = (
-            groups.entry(number).or_default(),
-            password_file(&name(number)),
-        );
+        let group = groups.entry((kind, number)).or_default();
+        let file = password_file(&name(kind, number));
         let part = match placeholders.resolve(&property.value) {
             Ok(value) if value.starts_with("{c") => directories::encrypted(field, &file),
             Ok(value) if value.is_empty() => Part::Anyway("not set"),
@@ -81,8 +118,8 @@ pub(super) fn found(
         directories::note(outcomes, property.line, KEY, part);
     }
     let mut tables = Vec::new();
-    for (number, group) in groups {
-        match group.to_table(number) {
+    for ((kind, number), group) in groups {
+        match group.to_table(kind, number) {
             Ok(table) => tables.push(table),
             Err(why) => directories::refuse(
                 outcomes,
@@ -94,23 +131,27 @@ pub(super) fn found(
     (!tables.is_empty()).then_some(Value::Array(tables))
 }
 
-fn name(number: usize) -> String {
-    format!("sql{number}")
+fn name(kind: Kind, number: usize) -> String {
+    match kind {
+        Kind::Query => format!("sql{number}"),
+        Kind::Search => format!("sql-search{number}"),
+    }
 }
 
 fn judge(field: &str, value: &str, password_file: &str) -> Part {
     let set = |key| Part::Set(key, value.into());
     match field {
-        // Without the parameters after the address, which may contain a password.
-        "url" => sources::url(value, "USER").map_or_else(Part::Yours, |shown| Part::Set("url", shown.into())),
+        "url" => JdbcUrl::judge(value),
         "user" => set("url"),
         "password" => Part::Yours(format!("write this password into {password_file}")),
-        "sql" => Part::Check(value.into(), "the query must also return user_column, and compares names exactly. Set id_column to the primary key".to_owned()),
+        "sql" => Part::Check(value.into(), "the query must return user_column and password_column, and compares names exactly. Set id_column to the primary key".to_owned()),
+        "tableusers" => Part::Check(value.into(), "the search has become a query, which compares names exactly. Add the primary key to it, and set id_column".to_owned()),
+        "fielduser" => set("user_column"),
         "fieldpassword" => set("password_column"),
         "fielddisabled" => set("disabled_column"),
         "fieldexpired" => set("expired_column"),
         "passwordencoder.type" | "passwordencoder.encodingalgorithm" => set("hash_format"),
-        _ if field.starts_with("principalattributelist") => set("attributes"),
+        _ if field.starts_with("principalattributelist") => Part::Check(value.into(), "the query must return every column in attributes, or logins fail; Apereo CAS skips a missing one".to_owned()),
         _ if OF_DRIVER.contains(&field) || field.starts_with("pool.") => Part::Anyway("Castor uses its own limits and names for databases"),
         _ => Part::Yours("has no equivalent: see docs/operating/passwords.md".to_owned()),
     }
@@ -121,14 +162,17 @@ impl Group {
         self.fields.get(name).map(String::as_str)
     }
 
-    fn to_table(&self, number: usize) -> Result<Value, String> {
-        let sql = self.field("sql").ok_or("sql is missing")?;
-        let compared = Regex::new(r#"(\w+)[`"]?\)?\s*=\s*(?:\w+\()?(?:\?|:username)"#)
-            .ok()
-            .and_then(|it| it.captures(sql));
-        let user_column = compared
-            .and_then(|found| found.get(1))
-            .ok_or("sql compares no column with the user name")?;
+    fn require(&self, written: &'static str) -> Result<&str, GroupError> {
+        self.field(&written.replace('-', ""))
+            .ok_or(GroupError::Missing(written))
+    }
+
+    fn to_table(&self, kind: Kind, number: usize) -> Result<Value, GroupError> {
+        let query = match kind {
+            Kind::Query => self.read_query()?,
+            Kind::Search => self.read_search()?,
+        };
+        let jdbc = JdbcUrl::parse(self.require("url")?, self.field("user"))?;
         let lists = self
             .fields
             .iter()
@@ -139,29 +183,12 @@ impl Group {
             .collect();
         let format = self.hash_format()?;
         let texts = [
-            ("name", Some(name(number))),
-            (
-                "url",
-                Some(sources::url(
-                    self.field("url").unwrap_or_default(),
-                    self.field("user").unwrap_or("sa"),
-                )?),
-            ),
-            ("password_file", Some(password_file(&name(number)))),
-            (
-                "query",
-                Some(sql.replace('?', "{user}").replace(":username", "{user}")),
-            ),
-            ("user_column", Some(user_column.as_str().to_owned())),
-            // Without it, Apereo CAS compares the password in the query.
-            (
-                "password_column",
-                Some(
-                    self.field("fieldpassword")
-                        .ok_or("field-password is missing")?
-                        .to_owned(),
-                ),
-            ),
+            ("name", Some(name(kind, number))),
+            ("url", Some(jdbc.url.clone())),
+            ("password_file", Some(password_file(&name(kind, number)))),
+            ("query", Some(query.sql)),
+            ("user_column", Some(query.user_column)),
+            ("password_column", Some(query.password_column)),
             (
                 "disabled_column",
                 self.field("fielddisabled").map(str::to_owned),
@@ -180,10 +207,47 @@ impl Group {
         if format.is_some() || self.encoder() == "SSHA" {
             table.insert("allow_weak_hashes".to_owned(), true.into());
         }
+        if jdbc.is_plain() {
+            table.insert("tls".to_owned(), false.into());
+        }
         let table = Value::Table(table);
         let read = UserDatabases::from_toml(&vec![table.clone()].into(), "".as_ref());
         read.map(|_| table)
-            .map_err(|mismatch| mismatch.0.unwrap_or_default())
+            .map_err(|mismatch| GroupError::RefusedByLoader(mismatch.0.unwrap_or_default()))
+    }
+
+    fn read_query(&self) -> Result<Query, GroupError> {
+        let sql = self.require("sql")?;
+        let named = self.field("fieldpassword");
+        if sql.contains(":password") || named.is_none() && sql.matches('?').count() > 1 {
+            return Err(GroupError::ComparesPassword);
+        }
+        let capture = |pattern| Regex::new(pattern).ok()?.captures(sql)?.get(1);
+        let user_column = capture(r#"(\w+)[`"]?\)?\s*=\s*(?:\w+\()?(?:\?|:username)"#)
+            .ok_or(GroupError::NoUserColumn)?
+            .as_str();
+        // Only by its name: with plain text, any other column would become the password.
+        let only_column = capture(r"(?i)^select\s+(\w*(?:pass|pw|hash)\w*)\s+from\s");
+        let mut sql = sql.to_owned();
+        if let Some(column) = only_column {
+            sql.insert_str(column.end(), &format!(", {user_column}"));
+        }
+        let password_column = named.or(only_column.map(|column| column.as_str()));
+        Ok(Query {
+            sql: sql.replace('?', "{user}").replace(":username", "{user}"),
+            user_column: user_column.to_owned(),
+            password_column: password_column.unwrap_or("password").to_owned(),
+        })
+    }
+
+    fn read_search(&self) -> Result<Query, GroupError> {
+        let (user, password) = (self.require("field-user")?, self.require("field-password")?);
+        let table = self.require("table-users")?;
+        Ok(Query {
+            sql: format!("SELECT {user}, {password} FROM {table} WHERE {user} = {{user}}"),
+            user_column: user.to_owned(),
+            password_column: password.to_owned(),
+        })
     }
 
     fn encoder(&self) -> String {
@@ -193,7 +257,7 @@ impl Group {
     }
 
     /// `None` for hashes that name their format.
-    fn hash_format(&self) -> Result<Option<String>, String> {
+    fn hash_format(&self) -> Result<Option<String>, GroupError> {
         let algorithm = self
             .field("passwordencoder.encodingalgorithm")
             .unwrap_or_default()
@@ -206,9 +270,9 @@ impl Group {
             }
             "DEFAULT" if algorithm == "SHA" || algorithm == "SHA1" => Ok(Some("SHA-1".to_owned())),
             "DEFAULT" if HashFormat::parse(&algorithm).is_some() => Ok(Some(algorithm)),
-            other => Err(format!(
-                "Castor cannot check the hashes of the password encoder {other} {algorithm}"
-            )),
+            other => Err(GroupError::UnsupportedEncoder(format!(
+                "{other} {algorithm}"
+            ))),
         }
     }
 }

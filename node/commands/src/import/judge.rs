@@ -10,6 +10,7 @@ use super::claims;
 use super::databases;
 use super::directories;
 use super::duo;
+use super::hook;
 use super::old_names::today;
 use super::properties::{self, Placeholders, Property};
 use super::rules::{self, What};
@@ -140,7 +141,7 @@ pub(super) fn import_beside(all: Vec<Property>, has_accounts: bool) -> Result<Im
     if let Some(found) = databases::found(&all, &placeholders, &mut import.outcomes) {
         import
             .keys
-            .insert(databases::KEY, (found, "cas.authn.jdbc.query".to_owned()));
+            .insert(databases::KEY, (found, "cas.authn.jdbc".to_owned()));
     }
     if let Some(found) = sources::found(&all, &placeholders, &mut import.outcomes) {
         let from = "cas.authn.attribute-repository".to_owned();
@@ -259,7 +260,10 @@ pub(super) fn accepted(toml: &str) -> Result<(), String> {
         set: vec!["node.name=import".to_owned()],
         ..Default::default()
     };
-    match config::load_text(&sources, &duo::with_any_secret(toml)) {
+    match config::load_text(
+        &sources,
+        &hook::with_any_secret(&duo::with_any_secret(toml)),
+    ) {
         Ok(_) => Ok(()),
         Err(error) => {
             let lines = error
@@ -397,9 +401,11 @@ impl Import {
         let mut lines: Vec<String> = own.lines().map(str::to_owned).collect();
         let mut kept = Vec::new();
         for (key, (value, from)) in &self.keys {
-            // Keys of two Duos do not fit together.
-            let has_duo = key.starts_with(duo::SECTION) && is_there(duo::SECTION);
-            if OF_NODE.contains(key) || is_there(key) || has_duo {
+            // Keys of two Duos, or of two hooks, do not fit together.
+            let has_section = [duo::SECTION, hook::SECTION]
+                .iter()
+                .any(|section| key.starts_with(section) && is_there(section));
+            if OF_NODE.contains(key) || is_there(key) || has_section {
                 kept.push(*key);
             } else if let Some(text) = self.table(key).filter(|_| TABLES.contains(key)) {
                 lines.push(text.trim_end().to_owned());
@@ -469,13 +475,16 @@ impl Import {
         self.tell(name.line, (verdict, note));
     }
 
-    /// Providers and Duo need the public URL, to which they send people back.
+    /// Providers, Duo and the hook need the public URL, to which they send people back.
     fn providers(&mut self, all: &[Property], placeholders: &Placeholders<'_>, has_accounts: bool) {
         let url = self.keys.get("http.public_url");
         let url = url.map(|(url, _)| url.clone());
         for (key, value) in duo::found(all, placeholders, url.as_ref(), &mut self.outcomes) {
             let from = "cas.authn.mfa.duo".to_owned();
             self.keys.insert(key, (value, from));
+        }
+        for (key, value) in hook::found(all, placeholders, url.as_ref(), &mut self.outcomes) {
+            self.keys.insert(key, (value, "a REST endpoint".to_owned()));
         }
         let url = url.as_ref().and_then(Value::as_str);
         let found = upstream::found(all, placeholders, url, has_accounts, &mut self.outcomes);

@@ -10,6 +10,8 @@ mod databases;
 mod directories;
 mod duo;
 mod group;
+mod hook;
+mod jdbc;
 mod judge;
 mod old_names;
 mod properties;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use toml::{Table, Value};
 
 use super::directories::{self, Found, Part, password_file};
+use super::jdbc::JdbcUrl;
 use super::judge::Outcome;
 use super::properties::{Placeholders, Property};
 use castor_config::AttributeSources;
@@ -89,14 +90,10 @@ impl Repository {
                 Part::Anyway("attribute sources are queried in the order of the file")
             }
             (Kind::Ldap, _) => directories::part(field, value, &password_file(&name(kind, number))),
-            // Without the parameters after the address, which may contain a password.
-            (Kind::Jdbc, "url") => match url(value, "USER") {
-                Ok(shown) => {
-                    keep(&mut self.fields, "url");
-                    Part::Set("url", Value::String(shown))
-                }
-                Err(why) => Part::Yours(why),
-            },
+            (Kind::Jdbc, "url") => {
+                keep(&mut self.fields, "url");
+                JdbcUrl::judge(value)
+            }
             (Kind::Jdbc, "sql" | "username") => keep(&mut self.fields, "query"),
             (Kind::Jdbc, "user") => keep(&mut self.fields, "url"),
             (Kind::Jdbc, "password") => Part::Yours(format!(
@@ -155,11 +152,12 @@ impl Repository {
             }
             Kind::Jdbc => {
                 let field = |name: &str| self.fields.get(name).map(String::as_str);
-                let url = url(
-                    field("url").unwrap_or_default(),
-                    field("user").unwrap_or("sa"),
-                )?;
-                set("url", Value::String(url));
+                let jdbc = JdbcUrl::parse(field("url").unwrap_or_default(), field("user"));
+                let jdbc = jdbc.map_err(|error| error.to_string())?;
+                if jdbc.is_plain() {
+                    set("tls", false.into());
+                }
+                set("url", Value::String(jdbc.url));
                 set("password_file", Value::String(password_file(&name)));
                 let column = field("username").unwrap_or("username");
                 let column = column.split(',').next().unwrap_or_default().trim();
@@ -190,19 +188,6 @@ impl Repository {
 /// Its name, which no directory has.
 fn name(kind: Kind, number: usize) -> String {
     format!("attributes-{}{number}", kind.name())
-}
-
-/// The address of a database in Castor's form.
-pub(super) fn url(jdbc: &str, user: &str) -> Result<String, String> {
-    let rest = jdbc.strip_prefix("jdbc:").unwrap_or(jdbc);
-    let rest = rest.split(['?', ';']).next().unwrap_or_default();
-    let (kind, place) = rest.split_once("://").unwrap_or((rest, ""));
-    match kind {
-        "postgresql" | "mysql" | "mariadb" if !place.is_empty() => {
-            Ok(format!("{kind}://{user}@{place}"))
-        }
-        _ => Err("only PostgreSQL, MySQL and MariaDB are supported".to_owned()),
-    }
 }
 
 /// The settings for all repositories together.
@@ -263,7 +248,7 @@ pub(super) fn found(
             Ok(value) => repository.set_field((kind, number), field, property, value.trim()),
             Err(why) => Part::Yours(why),
         };
-        if let Part::Set(..) = part {
+        if let Part::Set(..) | Part::Check(..) = part {
             repository.lines.push(property.line);
         }
         let is_of_directory = kind == Kind::Ldap && !field.starts_with("attributes");

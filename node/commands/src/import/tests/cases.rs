@@ -1,4 +1,4 @@
-//! Properties, one per line, and the expected result for each.
+//! Properties outside `cas.authn`, one per line, and the expected result for each.
 
 /// A line, its result, whether it matters to security, and part of the message.
 pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
@@ -79,18 +79,6 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "not supported",
         false,
         "ops.listen",
-    ),
-    (
-        "cas.authn.pm.reset.mail.from=help@example.org",
-        "not supported",
-        true,
-        "web.help.password",
-    ),
-    (
-        "cas.authn.pm.enabled=false",
-        "default anyway",
-        false,
-        "no password reset",
     ),
     ("server.port=0", "not supported", false, "not a fixed port"),
     (
@@ -268,24 +256,6 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         true,
         "every browser",
     ),
-    (
-        "cas.authn.policy.unique-principal.enabled=true",
-        "mapped",
-        false,
-        "tickets.max_sessions_per_user = 1",
-    ),
-    (
-        "cas.authn.policy.unique-principal.enabled=false",
-        "default anyway",
-        false,
-        "not set",
-    ),
-    (
-        "cas.authn.policy.uniquePrincipal.maximumAllowedSessions=3",
-        "not supported",
-        true,
-        "tickets.max_sessions_per_user",
-    ),
     ("cas.tgc.name=CASTGC", "not supported", true, "TGC"),
     (
         "cas.logout.follow-service-redirects=true",
@@ -348,90 +318,6 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "export",
     ),
     (
-        "cas.authn.accept.users=casuser::s3cret",
-        "not supported",
-        true,
-        "users file",
-    ),
-    (
-        "cas.authn.accept.users=",
-        "default anyway",
-        false,
-        "users file",
-    ),
-    (
-        "cas.authn.ldap[0].bind-credential=s3cret",
-        "not supported",
-        true,
-        "write this password into /etc/castor/ldap-password",
-    ),
-    (
-        "cas.authn.ldap[0].bind-credential={cas-cipher}abc",
-        "not supported",
-        true,
-        "is encrypted for Apereo CAS: write the plain password into /etc/castor/ldap-password",
-    ),
-    (
-        "cas.authn.ldap[0].base-dn={cas-cipher}abc",
-        "not supported",
-        true,
-        "replace it with the plain value, and import the file again",
-    ),
-    (
-        "cas.authn.throttle.failure.threshold=3",
-        "mapped",
-        false,
-        "authn.throttle.user_failures = 3",
-    ),
-    (
-        "cas.authn.throttle.failure.threshold=-1",
-        "mapped",
-        false,
-        "authn.throttle.enabled = false",
-    ),
-    (
-        "cas.authn.throttle.failure.threshold=many",
-        "not supported",
-        true,
-        "not a number",
-    ),
-    (
-        "cas.authn.throttle.failure.rangeSeconds=600",
-        "mapped",
-        false,
-        "authn.throttle.window = \"10m\"",
-    ),
-    (
-        "cas.authn.throttle.failure.range-seconds=7200",
-        "not supported",
-        true,
-        "1h",
-    ),
-    (
-        "cas.authn.throttle.failure.throttle-window-seconds=PT2M",
-        "mapped",
-        false,
-        "authn.throttle.max_delay = \"2m\"",
-    ),
-    (
-        "cas.authn.throttle.failure.range-seconds=30",
-        "mapped",
-        false,
-        "authn.throttle.max_delay = \"1m\"; Apereo CAS has 30 s, but Castor's minimum is 1m",
-    ),
-    (
-        "cas.authn.throttle.core.username-parameter=username",
-        "default anyway",
-        false,
-        "user and IP address",
-    ),
-    (
-        "cas.authn.throttle.bucket4j.bandwidth[0].capacity=10",
-        "not supported",
-        true,
-        "proxy",
-    ),
-    (
         "cas.warning-cookie.name=CASPRIVACY",
         "default anyway",
         false,
@@ -442,96 +328,6 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "mapped",
         false,
         "web.cookie.same_site",
-    ),
-    (
-        "cas.authn.mfa.duo[0].duo-secret-key=s3cret",
-        "not supported",
-        true,
-        "Duo is not imported",
-    ),
-    (
-        "cas.authn.mfa.triggers.global.global-provider-id=mfa-gauth,mfa-webauthn",
-        "mapped",
-        false,
-        "factors.demanded_of = [\"*\"]",
-    ),
-    (
-        "cas.authn.mfa.global-provider-id=mfa-yubikey",
-        "not supported",
-        true,
-        "security keys",
-    ),
-    (
-        "cas.authn.mfa.gauth.core.issuer=Example",
-        "mapped",
-        false,
-        "factors.issuer",
-    ),
-    (
-        "cas.authn.mfa.gauth.mongo.collection=otp",
-        "not supported",
-        true,
-        "castor factors import",
-    ),
-    (
-        "cas.authn.saml-idp.metadata.file-system.location=file:/etc/cas/saml",
-        "not supported",
-        true,
-        "castor saml import",
-    ),
-    (
-        "cas.authn.mfa.gauth.core.code-digits=8",
-        "not supported",
-        true,
-        "six digits",
-    ),
-    (
-        "cas.authn.oauth.core.bypass-approval-prompt=true",
-        "mapped",
-        false,
-        "oidc.ask_consent = false",
-    ),
-    (
-        "cas.authn.oidc.core.issuer=https://sso.example.org/cas/oidc",
-        "mapped",
-        false,
-        "oidc.issuer",
-    ),
-    (
-        "cas.authn.oidc.core.claims-map.given_name=firstName",
-        "mapped",
-        false,
-        "oidc.claims = \"given_name=firstName\"",
-    ),
-    (
-        "cas.authn.oidc.core.claims-map.sub=employeeNumber",
-        "not supported",
-        true,
-        "usernameAttributeProvider",
-    ),
-    (
-        "cas.authn.oidc.core.user-defined-scopes[campus]=building,room",
-        "mapped",
-        false,
-        "oidc.scopes = \"campus=building,room\"",
-    ),
-    (
-        "cas.authn.oidc.jwks.file-system.jwks-file=/etc/cas/config/keystore.jwks",
-        "not supported",
-        true,
-        "castor oidc keys import",
-    ),
-    (
-        "cas.authn.saml-idp.core.entity-id=https://sso.example.org/idp",
-        "mapped",
-        false,
-        "saml.entity_id",
-    ),
-    (
-        "cas.authn.something-new.enabled=true",
-        "not supported",
-        true,
-        "users file",
     ),
     (
         "cas.saml-core.issuer=sso.example.org",
@@ -619,24 +415,6 @@ pub(super) const CASES: &[(&str, &str, bool, &str)] = &[
         "not known",
     ),
     ("my.own.property=x", "not supported", false, "not known"),
-    (
-        "cas.authn.attributeRepository.defaultAttributesToRelease=uid, cn,mail",
-        "not supported",
-        true,
-        "uid, cn, mail to every service: add that to the attributeReleasePolicy of each",
-    ),
-    (
-        "cas.authn.attribute-repository.core.default-attributes-to-release[0]=uid",
-        "not supported",
-        true,
-        "uid to every service",
-    ),
-    (
-        "cas.authn.attribute-repository.core.default-attributes-to-release=",
-        "default anyway",
-        false,
-        "not set",
-    ),
     (
         "spring.config.activate.on-profile=test",
         "not supported",

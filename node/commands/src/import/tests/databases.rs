@@ -1,6 +1,6 @@
-//! Tests of `cas.authn.jdbc.query` and `cas.authn.rest`.
+//! Tests of `cas.authn.jdbc` and `cas.authn.rest`.
 
-use castor_config::HashFormat;
+use castor_config::{HashFormat, UserDatabase};
 
 use super::{import, loaded, row};
 
@@ -62,6 +62,100 @@ fn an_encoder_that_castor_lacks_imports_no_database() {
             .is_empty()
     );
     assert!(row(&import, "sql").matters() && row(&import, "sql").note.contains("password encoder"));
+}
+
+fn databases(text: &str) -> Vec<UserDatabase> {
+    loaded(&import(text).unwrap().toml("cas.properties"))
+        .authn
+        .sql
+        .0
+}
+
+#[test]
+fn the_jdbc_url_gives_the_schema_and_turns_tls_off_on_this_host_only() {
+    for (jdbc, url, tls, note) in [
+        (
+            "mysql://127.0.0.1:3306/a?b=c&useSSL=false",
+            "mysql://cas@127.0.0.1:3306/a",
+            false,
+            "not encrypted",
+        ),
+        (
+            "postgresql://localhost/a?sslmode=disable",
+            "postgresql://cas@localhost/a",
+            false,
+            "not encrypted",
+        ),
+        (
+            "mysql://db/a?useSSL=false",
+            "mysql://cas@db/a",
+            true,
+            "enable TLS",
+        ),
+        (
+            "postgresql://db/a?currentSchema=hr",
+            "postgresql://cas@db/a?options=-csearch_path%3Dhr",
+            true,
+            "search_path",
+        ),
+    ] {
+        let text = QUERY.replace("mysql://db.example.edu/sso?password=hidden", jdbc);
+        let database = databases(&text).remove(0);
+        let connection = database.database().unwrap();
+        assert_eq!((connection.url, connection.tls), (url, tls));
+        assert!(
+            row(&import(&text).unwrap(), "url").note.contains(note),
+            "{jdbc}"
+        );
+
+        let text = text.replace("jdbc.query", "attribute-repository.jdbc");
+        let source = loaded(&import(&text).unwrap().toml(""))
+            .authn
+            .attributes
+            .0
+            .remove(0);
+        assert_eq!((source.url.as_deref(), source.tls), (Some(url), tls));
+    }
+}
+
+#[test]
+fn a_query_needs_no_field_password_unless_it_compares_the_password() {
+    let with = |sql| {
+        databases(&format!(
+            "cas.authn.jdbc.query[0].url=jdbc:mysql://db/a\ncas.authn.jdbc.query[0].sql={sql}"
+        ))
+    };
+    let only = with("SELECT pwd FROM users WHERE email=?").remove(0);
+    assert_eq!(only.password_column, "pwd");
+    assert_eq!(
+        only.database().unwrap().query,
+        "SELECT pwd, email FROM users WHERE email={user}"
+    );
+    assert_eq!(
+        with("SELECT id FROM users WHERE email=?")[0].password_column,
+        "password"
+    );
+    assert!(with("SELECT count(*) AS total FROM users WHERE email=? AND pwd=?").is_empty());
+}
+
+#[test]
+fn a_search_becomes_a_query_and_encode_says_what_is_missing() {
+    let text = "cas.authn.jdbc.search[0].url=jdbc:mysql://db/a\n\
+        cas.authn.jdbc.search[0].fieldUser=login\n\
+        cas.authn.jdbc.search[0].fieldPassword=pwd\n\
+        cas.authn.jdbc.search[0].tableUsers=m_user\n\
+        cas.authn.jdbc.encode[0].staticSalt=s3cret\n";
+    let all = databases(&format!("{text}{QUERY}"));
+    assert_eq!(all.len(), 2);
+    assert_eq!(
+        all[1].database().unwrap().query,
+        "SELECT login, pwd FROM m_user WHERE login = {user}"
+    );
+    assert!(
+        row(&import(text).unwrap(), "staticSalt")
+            .note
+            .contains("no iterated digests")
+    );
 }
 
 #[test]

@@ -1,10 +1,12 @@
 //! Tests of the import.
 
+mod authn_cases;
 mod cases;
 mod databases;
 mod directories;
 mod duo;
 mod files;
+mod hook;
 mod syntax;
 mod upstream;
 mod verdicts;

@@ -3,6 +3,7 @@
 use super::super::judge::{Import, Outcome};
 use super::super::report::verdict;
 use super::super::*;
+use super::authn_cases::AUTHN_CASES;
 use super::cases::CASES;
 use super::{import, loaded};
 
@@ -14,7 +15,7 @@ fn one(line: &str) -> (Import, Outcome) {
 
 #[test]
 fn each_property_has_its_verdict() {
-    for (line, expected, security, note) in CASES {
+    for (line, expected, security, note) in CASES.iter().chain(AUTHN_CASES) {
         let (import, outcome) = one(line);
         assert_eq!(verdict(&outcome), *expected, "{line}: {}", outcome.note);
         assert_eq!(outcome.matters(), *security, "{line}");
