@@ -251,10 +251,14 @@ async fn absent(
     let (missing, of) = (first.missing.len(), people.len());
     let have_left = first.shows_people && are_few(missing, of);
     trouble.set((missing > 0 && !have_left).then(|| {
-if let Source::Database(database) = directory {
-return format!("authn.sql: the database {} does not return {missing} of {of} logged-in users that this node has looked up, \
-                 so their sessions continue. If they were deleted on purpose, end their sessions with castor sessions end", database.name());
-}
+        if let Source::Database(database) = directory {
+            return format!(
+                "authn.sql: the database {} does not return {missing} of {of} logged-in users that \
+                 this node has looked up, so their sessions continue. If they were deleted on \
+                 purpose, end their sessions with castor sessions end",
+                database.name()
+            );
+        }
         format!(
             "authn.ldap: the directory {} does not return {missing} of {of} logged-in users that \
              this node has looked up, so their sessions continue; check base and the rights of \
