@@ -13,8 +13,11 @@ use castor_proto::ticket::Principal;
 use super::provider::Provider;
 use super::username::{Encoding, PersistentId, base32};
 use crate::attributes::{self, Attributes};
+use crate::authentication::without_hook_attributes;
 use crate::official::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID};
 
+const PRINCIPAL_NAME: &str = "eduPersonPrincipalName";
+const IDENTIFIERS: [&str; 4] = [PRINCIPAL_NAME, SUBJECT_ID, PAIRWISE_ID, TARGETED_ID];
 const AFFILIATION: &str = "eduPersonAffiliation";
 /// The values that eduPerson allows. Services drop others.
 const AFFILIATIONS: [&str; 8] = [
@@ -50,16 +53,22 @@ pub(super) fn complete(
     provider: &Provider<'_>,
     generator: Option<&PersistentId>,
 ) -> (Attributes, Vec<Decision>) {
+    // *Security*: the login hook must neither give an identifier nor its source.
+    let account = without_hook_attributes(principal);
     let subject = Subject {
-        principal,
+        principal: &account,
         provider,
         generator,
     };
     let mut all = principal.attributes.clone();
+    all.retain(|(name, _)| {
+        let is_identifier = IDENTIFIERS.iter().any(|one| one.eq_ignore_ascii_case(name));
+        !is_identifier || attributes::get(&account.attributes, name).is_some()
+    });
     add_values(&mut all, provider.settings);
     let one = |value: Result<String, Lack>| value.map(|value| vec![value]);
     let computed = [
-        ("eduPersonPrincipalName", one(subject.principal_name())),
+        (PRINCIPAL_NAME, one(subject.principal_name())),
         ("eduPersonScopedAffiliation", subject.affiliations(&all)),
         (
             "schacHomeOrganization",

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{CATEGORY, Category, Provider, Released};
+use crate::authentication::AuthenticationMut;
 use crate::definition::{RegisteredService, Report};
 use crate::{attributes, uploaded};
 
@@ -399,6 +400,24 @@ fn only_the_student_identifier_leaves_of_all_codes() {
 }
 
 /// The values are those of `openssl dgst`, `base32` and `base64` for the texts that Shibboleth digests.
+#[test]
+fn the_login_hook_gives_no_identifier_and_no_source_of_one() {
+    let mut visit = getting(&["subject-id", "pairwise-id", "eduPersonPrincipalName"]);
+    visit.person.attributes.clear();
+    let without_hook = visit.released();
+    for name in ["employeeNumber", "subject-id", "eduPersonPrincipalName"] {
+        let value = ["rector@example.edu".to_owned()];
+        AuthenticationMut::of(&mut visit.person).add_hook_attribute(name, Some(&value));
+    }
+
+    let released = visit.released();
+
+    assert_eq!(released.attributes, without_hook.attributes);
+    let service = visit.read().0.unwrap();
+    let pseudonyms = service.username.generator().unwrap();
+    assert_eq!(pseudonyms.of(&visit.person, SERVICE), without_hook.user);
+}
+
 #[test]
 fn identifiers_are_those_that_shibboleth_computed_or_stored() {
     let ids = ["subject-id", "pairwise-id", "eduPersonTargetedID"];

@@ -9,6 +9,7 @@ use castor_proto::ticket::Principal;
 use zeroize::Zeroizing;
 
 use crate::attributes::{self, Attributes};
+use crate::authentication::without_hook_attributes;
 use crate::key::EncryptingKey;
 use crate::pattern::Pattern;
 
@@ -85,10 +86,12 @@ pub enum UsernameCase {
 impl PersistentId {
     /// The pseudonym of a person at an application. `service` is its URL, or the entity id of a SAML 2 service provider.
     pub fn of(&self, principal: &Principal, service: &str) -> String {
+        // *Security*: the login hook must not choose whose pseudonym a user has.
+        let account = without_hook_attributes(principal);
         let own = self
             .attribute
             .as_ref()
-            .and_then(|name| first(&principal.attributes, name));
+            .and_then(|name| first(&account.attributes, name));
         self.of_value(own.unwrap_or(&principal.id), service, self.encoding)
     }
 
@@ -143,7 +146,7 @@ impl UsernameProvider {
     pub fn lacks_source(&self, principal: &Principal) -> bool {
         let attribute = self.generator().and_then(|one| one.attribute.as_ref());
         attribute.is_some_and(|name| {
-            let account = crate::authentication::without_hook_attributes(principal);
+            let account = without_hook_attributes(principal);
             let value = first(&account.attributes, name).unwrap_or_default();
             value.trim().is_empty()
         })
