@@ -25,6 +25,7 @@ use castor_preflight::Checked;
 use castor_preflight::problem::may_pass;
 use castor_services::Registry;
 use castor_sso::factors::Factors;
+use castor_sso::gate::HookMetrics;
 use castor_sso::mail::{self, Mail};
 use castor_sso::sign_in::hand_back::HandBack;
 use castor_sso::sign_in::under_way::UnderWay;
@@ -88,6 +89,7 @@ impl Routers {
             slo: slo.clone(),
             under_way: UnderWay::register(registry).map_err(AppError::metrics)?,
             hand_back: HandBack::register(registry).map_err(AppError::metrics)?,
+            hook_metrics: HookMetrics::register(registry).map_err(AppError::metrics)?,
         });
         let sso = with_protocols(sso.with_factors(factors.clone()), shared);
         let requests = RequestMetrics::register(registry).map_err(AppError::metrics)?;
@@ -114,8 +116,7 @@ impl Routers {
         let over_tcp = for_operators(Access::over_tcp(config.ops.token.as_ref()));
         let account = Account::new(Arc::clone(&sso), admin.clone())
             .map_err(|error| AppError::failed(error.to_string()))?;
-        let protocols = protocol_routes(&sso, shared);
-        let others = protocols.merge(console.router()).merge(account.router());
+        let others = protocol_routes(&sso, shared).merge(console.router().merge(account.router()));
         let body_limit = DefaultBodyLimit::max(config.http.max_body.0);
         Ok(Self {
             http: routes::router(&sso, requests, body_limit, others, probes),

@@ -24,6 +24,7 @@ mod documents;
 mod drain;
 mod failures;
 mod first_cluster;
+mod hook;
 mod keys;
 mod lag;
 mod masks;

@@ -107,6 +107,7 @@ pub struct Sso {
     patient: Semaphore,
     under_way: UnderWay,
     hand_back: HandBack,
+    hook_metrics: gate::HookMetrics,
 }
 
 /// What [`Sso`] is made of.
@@ -138,6 +139,8 @@ pub struct Parts {
     pub under_way: UnderWay,
     /// Counts requests that are handed back to the reverse proxy.
     pub hand_back: HandBack,
+    /// Counts the verdicts of the login hook.
+    pub hook_metrics: gate::HookMetrics,
 }
 
 impl Sso {
@@ -164,6 +167,7 @@ impl Sso {
             patient: Semaphore::new(PATIENT),
             under_way: parts.under_way,
             hand_back: parts.hand_back,
+            hook_metrics: parts.hook_metrics,
         }
     }
 

@@ -525,3 +525,23 @@ async fn a_factor_that_is_removed_during_an_interrupt_counts_no_more() {
     );
     assert!(answer.body.contains("name=\"attempt\""), "{answer:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_factor_that_is_removed_during_the_call_opens_nothing() {
+    let (cluster, hook) = start(1, &[]).await;
+    let factors = cluster.nodes[0].sso.factors.clone().unwrap();
+    hook.follows(move |_| {
+        let removed = factors.change("casuser", "casuser", |record: &mut Record| {
+            record.apps.clear();
+            true
+        });
+        let runtime = tokio::runtime::Handle::current();
+        assert!(tokio::task::block_in_place(|| runtime.block_on(removed)).unwrap());
+        Some(allow())
+    });
+
+    let answer = with_both_factors(&mut browser(), &cluster).await;
+
+    assert_eq!(hook.requests().len(), 1);
+    assert!(answer.status == 424 && answer.tgc().is_none(), "{answer:?}");
+}

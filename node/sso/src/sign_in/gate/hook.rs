@@ -4,6 +4,7 @@
 
 use castor_proto::ticket::{Principal, TicketKind};
 use http::header::ACCEPT_LANGUAGE;
+use prometheus::{IntCounterVec, Opts, Registry};
 
 use super::{Denial, Destination, fit_into_session};
 use crate::sign_in::request::RequestContext;
@@ -34,6 +35,45 @@ pub enum HookStop {
     /// It has given no verdict.
     #[error("the login hook has failed: {0}")]
     Failed(String),
+}
+
+/// Counts the hook's verdicts.
+#[derive(Debug)]
+pub struct HookMetrics(IntCounterVec);
+
+impl HookMetrics {
+    /// Registers the counter.
+    ///
+    /// # Errors
+    /// The metric is registered already.
+    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+        let verdicts = IntCounterVec::new(
+            Opts::new(
+                "castor_hook_verdicts_total",
+                "Calls of the login hook by `result`: `allow`, `require_mfa`, `deny`, `interrupt`, or `failed` without a verdict.",
+            ),
+            &["event", "result"],
+        )?;
+        registry.register(Box::new(verdicts.clone()))?;
+        Ok(Self(verdicts))
+    }
+
+    fn count(&self, event: Event, verdict: Option<&Verdict>) {
+        let event = match event {
+            Event::Login => "login",
+            Event::Service => "service",
+        };
+        let result = match verdict {
+            Some(Verdict::Allow {
+                require_mfa: true, ..
+            }) => "require_mfa",
+            Some(Verdict::Allow { .. }) => "allow",
+            Some(Verdict::Deny { .. }) => "deny",
+            Some(Verdict::Interrupt(_)) => "interrupt",
+            None => "failed",
+        };
+        self.0.with_label_values(&[event, result]).inc();
+    }
 }
 
 /// What the hook is told besides the user.
@@ -92,7 +132,13 @@ pub(in crate::sign_in) async fn pass_hook(
     user: &mut Principal,
     call: HookCall<'_>,
 ) -> Result<(), HookStop> {
-    let result = apply_verdict(context, user, call).await;
+    let factors = factors_digest(context, &user.id);
+    let mut result = apply_verdict(context, user, call).await;
+    // A reset ends the user's sessions, but this login has none yet.
+    if factors != factors_digest(context, &user.id) {
+        let cause = "the user's factors have changed during the call";
+        result = Err(HookStop::Failed(cause.to_owned()));
+    }
     result.inspect_err(|stop| {
         let why = Denial::Hook(stop.clone()).why(call.service_url);
         context.audit_refusal(
@@ -102,6 +148,17 @@ pub(in crate::sign_in) async fn pass_hook(
             why,
         );
     })
+}
+
+/// Changes with the user's factors, also if a reset is followed by a new one of the same kind. `None` if they cannot be read.
+pub(in crate::sign_in) fn factors_digest(
+    context: &RequestContext<'_>,
+    user: &str,
+) -> Option<String> {
+    match context.sso.factors.as_ref() {
+        Some(factors) => factors.of(user).ok().map(|record| record.mark()),
+        None => Some(String::new()),
+    }
 }
 
 /// Whether the hook must be called before a session gets a ticket for a service.
@@ -184,7 +241,9 @@ async fn apply_verdict<'a>(
         request_id: Some(&context.client.request_id),
         resumed: call.resumed,
     };
-    let (attributes, requires_mfa) = match hook::call(&sso.outbound, &config.hook, question).await {
+    let verdict = hook::call(&sso.outbound, &config.hook, question).await;
+    sso.hook_metrics.count(call.event, verdict.as_ref().ok());
+    let (attributes, requires_mfa) = match verdict {
         Ok(Verdict::Allow {
             attributes,
             require_mfa,

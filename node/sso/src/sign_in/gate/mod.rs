@@ -29,7 +29,7 @@ mod token;
 pub use account::{fit_into_session, to_principal};
 pub use authorize::Authorized;
 pub use denial::Denial;
-pub use hook::{HOOK_KNOWN_AS, HookStop};
+pub use hook::{HOOK_KNOWN_AS, HookMetrics, HookStop};
 pub use program::{
     ProgramCredentials, ProgramLogin, ProgramLoginError, RevealedUser, log_in_program,
 };
@@ -49,7 +49,7 @@ pub(super) use authorize::accepts_session;
 pub(super) use create::{
     CreatedSession, NewSession, create_session, end_other_session, recheck_account,
 };
-pub(super) use hook::{HookCall, next_hook_event, pass_hook};
+pub(super) use hook::{HookCall, factors_digest, next_hook_event, pass_hook};
 pub(super) use mfa::{factor_time, is_site};
 pub(super) use service_ticket::{ServiceTicketRequest, issue_service_ticket, take_first_ticket};
 pub(super) use session::look_up;

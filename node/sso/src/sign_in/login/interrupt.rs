@@ -15,7 +15,8 @@ use super::attempt::digest;
 use super::let_in::{AskedOfIdp, Authenticated, PageBefore, Wishes};
 use super::{LoginRequest, action};
 use crate::sign_in::gate::{
-    HookCall, HookStop, ServiceTicketRequest, next_hook_event, pass_hook, recheck_account,
+    HookCall, HookStop, ServiceTicketRequest, factors_digest, next_hook_event, pass_hook,
+    recheck_account,
 };
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{NoTicket, Target};
@@ -354,7 +355,7 @@ impl RequestContext<'_> {
             attributes: user.attributes,
         };
         let is_unchanged =
-            user.factors.is_some() && user.factors == self.factors_digest(&principal.id);
+            user.factors.is_some() && user.factors == factors_digest(self, &principal.id);
         // Without the passkey nothing is left of such a login.
         if !is_unchanged && Authentication::of(&principal).method() == Method::Passkey {
             return None;
@@ -387,7 +388,7 @@ impl RequestContext<'_> {
         if Authentication::of(&known.principal).factor_time().is_none() {
             AuthenticationMut::of(&mut known.principal).set_factor_time(now);
         }
-        let factors = self.factors_digest(&known.principal.id);
+        let factors = factors_digest(self, &known.principal.id);
         WaitingUser {
             name: known.principal.id,
             attributes: known.principal.attributes,
@@ -399,14 +400,6 @@ impl RequestContext<'_> {
             asked_of_idp: known.asked_of_idp,
             authenticated_at: known.authenticated_at.unwrap_or(now),
             factors,
-        }
-    }
-
-    /// Changes with the user's factors, also if a reset is followed by a new one of the same kind.
-    fn factors_digest(&self, user: &str) -> Option<String> {
-        match self.sso.factors.as_ref() {
-            Some(factors) => factors.of(user).ok().map(|record| record.mark()),
-            None => Some(String::new()),
         }
     }
 

@@ -1,0 +1,93 @@
+//! A login hook in PHP that hangs, lies and answers 10 MB, in front of three nodes of which one dies during an interrupt.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+
+use crate::support::answer::Answer;
+use crate::support::demo::Demo;
+use crate::support::person::{Person, login_url, validate_url};
+use crate::support::program::{Program, free_ports};
+
+/// The query of the service URL says how it behaves.
+const HOOK: &str = r#"<?php
+if (($_SERVER["HTTP_AUTHORIZATION"] ?? "") != "Bearer a-secret-for-the-hook") exit(http_response_code(401));
+$login = json_decode(file_get_contents("php://input"), true);
+$verdict = ["result" => "allow"];
+switch (parse_url($login["service"]["url"], PHP_URL_QUERY)) {
+  case "hang": sleep(30); break;
+  case "lie": $verdict["user"] = ["name" => "rector"]; break;
+  case "large": $verdict["attributes"] = ["room" => [str_repeat("x", 10 << 20)]]; break;
+  case "redirect": if (!$login["resumed"]) $verdict = ["result" => "interrupt", "kind" => "redirect", "url" => "https://id.example.edu/"];
+}
+echo json_encode($verdict);
+"#;
+
+fn log_in(demo: &Demo, browser: &mut Person, behaviour: &str) -> Answer {
+    let cluster = &demo.cluster;
+    let service = format!("{}?{behaviour}", cluster.app);
+    browser.sign_in_as(
+        &cluster.nodes[0].url,
+        &service,
+        &cluster.username,
+        &cluster.password,
+    )
+}
+
+#[test]
+fn a_bad_hook_lets_nobody_in_and_an_interrupt_outlives_its_node() {
+    let (folder, [port]) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let secret = folder.path().join("secret");
+    std::fs::write(&secret, "a-secret-for-the-hook").expect("written");
+    std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600)).expect("changed");
+    std::fs::write(folder.path().join("index.php"), HOOK).expect("written");
+    let mut php = Command::new("php");
+    php.args(["-S", &format!("127.0.0.1:{port}"), "-t"])
+        .arg(folder.path());
+    let _hook = Program::start(&php, folder.path(), port);
+    let mut demo = Demo::start_with(&[
+        "--set",
+        &format!("hook.url=http://127.0.0.1:{port}/"),
+        "--set",
+        &format!("hook.secret_file={}", secret.display()),
+    ]);
+    let (mut early, mut interrupted) = (demo.person(), demo.person());
+    log_in(&demo, &mut early, "allow").ticket();
+    let page = log_in(&demo, &mut interrupted, "redirect");
+    let (_, id) = page
+        .body
+        .split_once("login%3Finterrupt%3D")
+        .expect("a link back");
+    let id = id.split('"').next().expect("an id");
+
+    // PHP serves one request at a time, so the hanging call comes last.
+    for behaviour in ["lie", "large"] {
+        let mut browser = demo.person();
+        assert_eq!(
+            log_in(&demo, &mut browser, behaviour).status,
+            424,
+            "{behaviour}"
+        );
+        assert!(!browser.cookies.contains_key("TGC"), "{behaviour}");
+    }
+    let count = |result| demo.metric_of(0, "castor_hook_verdicts_total", result);
+    assert_eq!(["deny", "interrupt", "failed"].map(count), [0.0, 1.0, 2.0]);
+    demo.kill(0);
+    let (front, app) = (&demo.cluster.front, &demo.cluster.app);
+    let (back, mut copy) = (format!("{front}/login?interrupt={id}"), interrupted.clone());
+    let ticket = interrupted.get(&back).ticket();
+    let validation = validate_url(front, &format!("{app}?redirect"), &ticket);
+    assert!(
+        demo.person()
+            .get(&validation)
+            .body
+            .contains("authenticationSuccess")
+    );
+    assert!(copy.get(&back).asks_for_password());
+
+    let (name, password) = (&demo.cluster.username, &demo.cluster.password);
+    let refused = demo
+        .person()
+        .sign_in_as(front, &format!("{app}?hang"), name, password);
+    assert_eq!(refused.status, 424);
+    early.get(&login_url(front, app)).ticket();
+}
