@@ -10,9 +10,11 @@ use castor_authn::credential::USERNAME_MAX;
 use castor_authn::spelling::composed;
 use castor_authn::{AccountDetails, Authenticator, BoxFuture, Credential, Rejection, Verdict};
 use castor_config::REST_HANDLER;
-use castor_ops::outbound::{Answer, Outbound, OutboundRequest, Posted, Purpose, Reach, Target};
+use castor_ops::outbound::{
+    Answer, CallError, Outbound, OutboundRequest, Posted, Purpose, Reach, Target,
+};
 use castor_proto::ticket::Principal;
-use http::header::{ACCEPT, AUTHORIZATION};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderValue};
 use serde_json::Value;
 use zeroize::Zeroizing;
@@ -36,7 +38,7 @@ impl RestAuthenticator {
         Ok(Self { target, outbound })
     }
 
-    async fn ask(&self, credential: &Credential) -> Result<Verdict, String> {
+    async fn ask(&self, credential: &Credential) -> Result<Verdict, RestError> {
         // The service would take the rest of the name for a part of the password.
         if credential.username().contains(':') {
             return Ok(Verdict::Rejected(Rejection::UnknownUser));
@@ -45,11 +47,13 @@ impl RestAuthenticator {
             Zeroizing::new([&composed(credential.username()), ":", credential.password()].concat());
         let encoded = Zeroizing::new(STANDARD.encode(&*pair));
         let mut basic = HeaderValue::try_from(["Basic ", &encoded].concat())
-            .map_err(|error| error.to_string())?;
+            .map_err(|_| CallError::Url("the credentials are not valid in a header"))?;
         basic.set_sensitive(true);
         let headers = HeaderMap::from_iter([
             (AUTHORIZATION, basic),
             (ACCEPT, HeaderValue::from_static("application/json")),
+            // The HTTP library leaves it out for an empty body, and some servers then refuse the POST.
+            (CONTENT_LENGTH, HeaderValue::from(0)),
         ]);
         let call = OutboundRequest {
             purpose: Purpose::Password,
@@ -61,8 +65,19 @@ impl RestAuthenticator {
             answer_max: ANSWER_BYTES_MAX,
         };
         let answer = self.outbound.download(call, headers, None).await;
-        read_verdict(&answer.map_err(|error| error.to_string())?)
+        read_verdict(&answer?)
     }
+}
+
+/// Why the service has not checked a password.
+#[derive(Debug, thiserror::Error)]
+enum RestError {
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("the answer has status {0}")]
+    Status(u16),
+    #[error("the answer is not JSON with an id and attributes")]
+    NoUser,
 }
 
 impl Authenticator for RestAuthenticator {
@@ -75,7 +90,7 @@ impl Authenticator for RestAuthenticator {
             self.ask(credential).await.unwrap_or_else(|error| {
                 // Log reference: logins/rest | The service in `authn.rest.url` does not respond, or not with a user | See
                 // [SQL and REST passwords](../operating/passwords.md#troubleshooting)
-                tracing::warn!(error, "the REST service did not check a password");
+                tracing::warn!(%error, "the REST service did not check a password");
                 Verdict::Unavailable(format!("authn.rest: {error}"))
             })
         })
@@ -87,11 +102,10 @@ impl Authenticator for RestAuthenticator {
 }
 
 /// A service may report the state of an account without looking at the password. So those answers count as failed logins.
-fn read_verdict(answer: &Answer) -> Result<Verdict, String> {
+fn read_verdict(answer: &Answer) -> Result<Verdict, RestError> {
     Ok(Verdict::Rejected(match answer.status.as_u16() {
         200 => {
-            let user = read_user(&answer.body)
-                .ok_or("the answer is not JSON with an id and attributes")?;
+            let user = read_user(&answer.body).ok_or(RestError::NoUser)?;
             return Ok(Verdict::Accepted(user, AccountDetails::default()));
         }
         428 => return Ok(Verdict::Told(Rejection::MustChange)),
@@ -100,14 +114,17 @@ fn read_verdict(answer: &Answer) -> Result<Verdict, String> {
         412 => Rejection::AccountEnded,
         423 => Rejection::Locked,
         400 | 401 | 406 | 417 | 422 => Rejection::WrongPassword,
-        other => return Err(format!("the answer has status {other}")),
+        other => return Err(RestError::Status(other)),
     }))
 }
 
 /// `None` if any part cannot be read, because an access rule may depend on that part.
 fn read_user(body: &[u8]) -> Option<Principal> {
     let user: Value = serde_json::from_slice(body).ok()?;
-    let id = composed(user.get("id")?.as_str()?.trim()).into_owned();
+    let id = match user.get("id")? {
+        Value::Number(number) => number.to_string(),
+        other => composed(other.as_str()?.trim()).into_owned(),
+    };
     if id.is_empty() || id.len() > USERNAME_MAX || id.contains(char::is_control) {
         return None;
     }
@@ -171,6 +188,7 @@ mod tests {
         ] {
             assert_eq!(read_user(body.as_bytes()).as_ref(), Some(&expected));
         }
+        assert_eq!(read_user(br#"{"id": 123}"#).unwrap().id, "123");
         for body in [
             "",
             "ok",

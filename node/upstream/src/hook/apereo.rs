@@ -7,7 +7,7 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{Event, HookError, Interrupt, Kind, Link, Question, Verdict, parse};
+use super::{Event, HookError, Interrupt, Kind, LINKS_MAX, Link, Question, Verdict, parse};
 use crate::rest::read_values;
 
 /// The response of a REST interrupt. As in Apereo CAS, it interrupts unless it says otherwise.
@@ -28,18 +28,17 @@ pub(super) fn url(protocol: HookProtocol, base: &str, question: Question<'_>) ->
         HookProtocol::ApereoInterrupt | HookProtocol::Castor => question.resumed.is_none(),
     };
     let separator = if base.contains('?') { '&' } else { '?' };
-    let service = question
-        .service_url
-        .filter(|_| protocol == HookProtocol::ApereoInterrupt);
-    let service = service
-        .map(|url| format!("&service={}", encode(url)))
-        .unwrap_or_default();
-    is_asked.then(|| {
-        format!(
-            "{base}{separator}username={}{service}",
-            encode(&question.user.id)
-        )
-    })
+    let mut url = format!("{base}{separator}username={}", encode(&question.user.id));
+    if protocol == HookProtocol::ApereoInterrupt {
+        let pattern = question.service.map(|one| one.service_id.as_str());
+        for (name, value) in [
+            ("service", question.service_url),
+            ("registeredService", pattern),
+        ] {
+            url.extend(value.map(|value| format!("&{name}={}", encode(value))));
+        }
+    }
+    is_asked.then_some(url)
 }
 
 pub(super) fn read(protocol: HookProtocol, answer: &Answer) -> Result<Verdict, HookError> {
@@ -49,6 +48,11 @@ pub(super) fn read(protocol: HookProtocol, answer: &Answer) -> Result<Verdict, H
             text: String::new(),
         }),
         (HookProtocol::ApereoInterrupt, StatusCode::OK) => Ok(read_interrupt(parse(&answer.body)?)),
+        // Apereo CAS ignores the status. A block must not become a failure, which an optional hook would let pass.
+        (HookProtocol::ApereoInterrupt, status) => match parse(&answer.body).map(read_interrupt) {
+            Ok(denial @ Verdict::Deny { .. }) => Ok(denial),
+            _ => Err(HookError::Status(status)),
+        },
         (HookProtocol::ApereoAttributes, StatusCode::OK) => {
             let all: Map<String, Value> = parse(&answer.body)?;
             let attributes = all
@@ -64,28 +68,34 @@ pub(super) fn read(protocol: HookProtocol, answer: &Answer) -> Result<Verdict, H
 }
 
 fn read_interrupt(response: InterruptResponse) -> Verdict {
-    let text = response
-        .message
-        .unwrap_or_else(|| "Authentication flow is interrupted".to_owned());
     if response.interrupt == Some(false) {
         return Verdict::ALLOW;
     }
-    if response.block == Some(true) {
+    let mut text = response
+        .message
+        .filter(|text| !text.is_empty())
+        .unwrap_or_else(|| "Authentication flow is interrupted".to_owned());
+    let is_blocked = response.block == Some(true);
+    let mut links = Vec::new();
+    for (label, url) in response.links.into_iter().flatten() {
+        let link = Link {
+            text: label,
+            url: url.as_str().unwrap_or_default().to_owned(),
+        };
+        // What the page cannot link to is still shown.
+        match !is_blocked && link.is_safe() && links.len() < LINKS_MAX {
+            true => links.push(link),
+            false => text.push_str(&format!("\n{}: {}", link.text, link.url)),
+        }
+    }
+    if is_blocked {
         return Verdict::Deny { text };
     }
-    let links = response
-        .links
-        .into_iter()
-        .flatten()
-        .map(|(text, url)| Link {
-            text,
-            url: url.as_str().unwrap_or_default().to_owned(),
-        });
     Verdict::Interrupt(Box::new(Interrupt {
         kind: Kind::Message,
         title: String::new(),
         text,
-        links: links.collect(),
+        links,
         url: String::new(),
         state: String::new(),
     }))
@@ -124,6 +134,14 @@ mod tests {
             matches!(page, Some(Verdict::Interrupt(page)) if page.text == "Hi" && page.links.len() == 1)
         );
         assert_eq!(interrupt(""), None);
+        let page = interrupt(r#"{"message": "Hi", "links": {"Go": "/help"}}"#);
+        assert!(
+            matches!(page, Some(Verdict::Interrupt(page)) if page.text == "Hi\nGo: /help" && page.links.is_empty())
+        );
+        let refused = |body| verdict(HookProtocol::ApereoInterrupt, 403, body);
+        let block = r#"{"message": "No", "block": true, "links": {"Pay": "https://a.edu/"}}"#;
+        assert_eq!(refused(block), deny("No\nPay: https://a.edu/"));
+        assert_eq!(refused(r#"{"interrupt": false}"#), None);
 
         let access = |status| verdict(HookProtocol::ApereoAccess, status, "");
         assert_eq!(

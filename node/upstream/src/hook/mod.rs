@@ -198,6 +198,13 @@ pub async fn call(
         .map_err(|_| CallError::Url("hook.secret is not valid in a header"))?;
     authorization.set_sensitive(true);
     let mut headers = HeaderMap::from_iter([(header::AUTHORIZATION, authorization)]);
+    if posted.is_none() {
+        // Apereo CAS sends it with its GET requests, and a service may route by it.
+        headers.insert(
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("application/json"),
+        );
+    }
     if let Some(languages) = question
         .languages
         .and_then(|text| HeaderValue::try_from(text).ok())
@@ -287,6 +294,16 @@ impl Question<'_> {
     }
 }
 
+impl Link {
+    fn is_safe(&self) -> bool {
+        self.url.split('#').next().is_some_and(is_safe_url)
+    }
+}
+
+fn is_safe_url(url: &str) -> bool {
+    url.len() <= URL_BYTES_MAX && is_protected(url)
+}
+
 fn invalid(says: &str) -> HookError {
     HookError::Invalid(says.chars().take(QUOTE_CHARS_MAX).collect())
 }
@@ -299,16 +316,14 @@ fn check_page(verdict: Verdict) -> Result<Verdict, HookError> {
     let Verdict::Interrupt(page) = &verdict else {
         return Ok(verdict);
     };
-    let is_good = |url: &str| url.len() <= URL_BYTES_MAX && is_protected(url);
-    let is_link = |link: &Link| link.url.split('#').next().is_some_and(is_good);
     match page.kind {
         _ if page.state.len() > STATE_BYTES_MAX => {
             Err(invalid("`state` is longer than 1024 bytes"))
         }
-        _ if page.links.len() > LINKS_MAX || !page.links.iter().all(is_link) => {
+        _ if page.links.len() > LINKS_MAX || !page.links.iter().all(Link::is_safe) => {
             Err(invalid("`links` must be at most 10 HTTPS links"))
         }
-        Kind::Redirect if !is_good(&page.url) => {
+        Kind::Redirect if !is_safe_url(&page.url) => {
             Err(invalid("`url` must be an HTTPS URL without a fragment"))
         }
         Kind::Message | Kind::Terms if page.text.is_empty() => Err(invalid("`text` is missing")),
