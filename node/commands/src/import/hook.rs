@@ -121,6 +121,10 @@ fn read(kind: Kind, group: &mut Group, public_url: Option<&Value>) -> Keys {
     if url.is_none() {
         group.lacks.push("url is missing".to_owned());
     }
+    if public_url.is_none() {
+        let lack = "the hook needs http.public_url, which comes from cas.server.prefix";
+        group.lacks.push(lack.to_owned());
+    }
     if group.lacks.is_empty() {
         let together = keys.iter().map(|(key, value)| (*key, value));
         let together = together.chain(public_url.map(|url| ("http.public_url", url)));
