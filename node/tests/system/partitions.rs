@@ -98,9 +98,11 @@ fn both_sides_of_a_partition_keep_their_users_and_name_the_missing_nodes() {
         assert!(!page.contains("no session to end"), "{page}");
     }
     assert_eq!(demo.metric(2, "castor_logout_partial_total"), 2.0);
-    let (code, status) = run_json(&demo, 0, &["status"]);
+    let code = wait::until("gossip about whom node 2 reaches", LIMIT, || {
+        let (code, status) = run_json(&demo, 0, &["status"]);
+        (status["reaches"][&nodes[1].name] == json!([nodes[0].name])).then_some(code)
+    });
     assert_eq!(code, Some(3));
-    assert_eq!(status["reaches"][&nodes[1].name], json!([nodes[0].name]));
     let doctor = run_json(&demo, 2, &["doctor"]).1.to_string();
     assert!(doctor.contains("node-isolated"), "{doctor}");
 
