@@ -53,13 +53,13 @@ pub fn run(sources: Sources) -> Done {
 }
 
 fn serve(loaded: Loaded, logging: Logging) -> Done {
+    small_pages();
     let (clock, rng) = (Clock::system(), Rng::system());
     let checked = preflight::check(loaded.clone(), &clock, &rng).or_else(|_| {
         second_look();
         preflight::check(loaded, &clock, &rng)
     });
     let checked = checked.map_err(|problems| not_started(&problems))?;
-    small_pages();
     for warning in preflight::warnings(&checked.loaded) {
         tracing::warn!("{warning}");
     }
@@ -85,7 +85,7 @@ fn serve(loaded: Loaded, logging: Logging) -> Done {
     })
 }
 
-/// Switches off huge pages, which the allocator asks for. For each of them the kernel moves other pages
+/// Switches off huge pages, which some kernels use unasked. For each of them the kernel moves other pages
 /// away and clears 2 MiB: an empty node that filled itself spent a third of its time on that, and used a
 /// seventh more memory.
 fn small_pages() {
