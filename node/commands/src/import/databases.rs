@@ -19,8 +19,11 @@ pub(super) const KEY: &str = "authn.sql";
 const BEGINS: &str = "cas.authn.jdbc.";
 const NO_ENCODE: &str = "cas.authn.jdbc.encode is not imported: Castor has no iterated digests and no static salt. For one iteration \
      without a static salt, write [[authn.sql]] with hash_format, salt_column and salt_first = true";
+const OTHER_USER_NAME: &str = "services know users by this attribute, but the imported database gives them another column: name it in \
+     user_column, and let the query match it too";
+const EXACT_NAMES: &str = "names are compared exactly, so write lower(column) = lower({user}) if users type other capitals";
 /// Fields that say nothing about who may log in.
-const OF_DRIVER: [&str; 17] = [
+const OF_DRIVER: [&str; 16] = [
     "driverclass",
     "dialect",
     "ddlauto",
@@ -35,7 +38,6 @@ const OF_DRIVER: [&str; 17] = [
     "isolateinternalqueries",
     "connectiontimeout",
     "order",
-    "name",
     "passwordencoder.characterencoding",
     "passwordencoder.strength",
 ];
@@ -45,6 +47,8 @@ const OF_DRIVER: [&str; 17] = [
 enum GroupError {
     #[error("{0} is missing")]
     Missing(&'static str),
+    #[error("the value of {0} cannot be read")]
+    Unreadable(String),
     #[error("sql compares no column with the user name")]
     NoUserColumn,
     #[error(
@@ -78,6 +82,8 @@ struct Query {
 struct Group {
     fields: BTreeMap<String, String>,
     lines: Vec<usize>,
+    /// A field that decides who may log in, and whose value is encrypted or a placeholder.
+    unreadable: Option<String>,
 }
 
 /// The databases of a file. The result for each property goes into `outcomes`, by its line.
@@ -112,6 +118,13 @@ pub(super) fn found(
             }
             Err(why) => Part::Yours(why),
         };
+        let decides = ["passwordencoder", "fielddisabled", "fieldexpired"];
+        if matches!(part, Part::Yours(_))
+            && !group.fields.contains_key(field)
+            && decides.iter().any(|begins| field.starts_with(begins))
+        {
+            group.unreadable = Some(property.name.clone());
+        }
         if let Part::Set(..) | Part::Check(..) = part {
             group.lines.push(property.line);
         }
@@ -128,6 +141,10 @@ pub(super) fn found(
             ),
         }
     }
+    let renames = |one: &&Property| one.canonical() == "cas.persondirectory.principalattribute";
+    if let Some(property) = all.iter().find(renames).filter(|_| !tables.is_empty()) {
+        directories::refuse(outcomes, &[property.line], OTHER_USER_NAME);
+    }
     (!tables.is_empty()).then_some(Value::Array(tables))
 }
 
@@ -140,17 +157,19 @@ fn name(kind: Kind, number: usize) -> String {
 
 fn judge(field: &str, value: &str, password_file: &str) -> Part {
     let set = |key| Part::Set(key, value.into());
+    let check = |note: &str| Part::Check(value.into(), note.to_owned());
     match field {
         "url" => JdbcUrl::judge(value),
-        "user" => set("url"),
+        "user" => set("the user in url"),
+        "name" => check("the database gets a new name. If service definitions require this handler, set name before the first login"),
         "password" => Part::Yours(format!("write this password into {password_file}")),
-        "sql" => Part::Check(value.into(), "the query must return user_column and password_column, and compares names exactly. Set id_column to the primary key".to_owned()),
-        "tableusers" => Part::Check(value.into(), "the search has become a query, which compares names exactly. Add the primary key to it, and set id_column".to_owned()),
+        "sql" => check(&format!("the query must return user_column and password_column; {EXACT_NAMES}. Set id_column to the primary key")),
+        "tableusers" => check(&format!("the search has become a query; {EXACT_NAMES}. Add the primary key to it, and set id_column")),
         "fielduser" => set("user_column"),
         "fieldpassword" => set("password_column"),
         "fielddisabled" => set("disabled_column"),
         "fieldexpired" => set("expired_column"),
-        "passwordencoder.type" | "passwordencoder.encodingalgorithm" => set("hash_format"),
+        "passwordencoder.type" | "passwordencoder.encodingalgorithm" => check("see hash_format; plain text and digests also get allow_weak_hashes"),
         _ if field.starts_with("principalattributelist") => Part::Check(value.into(), "the query must return every column in attributes, or logins fail; Apereo CAS skips a missing one".to_owned()),
         _ if OF_DRIVER.contains(&field) || field.starts_with("pool.") => Part::Anyway("Castor uses its own limits and names for databases"),
         _ => Part::Yours("has no equivalent: see docs/operating/passwords.md".to_owned()),
@@ -168,6 +187,10 @@ impl Group {
     }
 
     fn to_table(&self, kind: Kind, number: usize) -> Result<Value, GroupError> {
+        // *Security*: without its encoder, a stored digest would work as the password.
+        if let Some(name) = &self.unreadable {
+            return Err(GroupError::Unreadable(name.clone()));
+        }
         let query = match kind {
             Kind::Query => self.read_query()?,
             Kind::Search => self.read_search()?,

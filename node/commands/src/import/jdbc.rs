@@ -40,6 +40,8 @@ impl JdbcUrl {
         if !["postgresql", "mysql", "mariadb"].contains(&kind) || place.is_empty() {
             return Err(JdbcError::UnsupportedDatabase);
         }
+        // What stands before the host may be a password.
+        let place = place.rsplit('@').next().unwrap_or_default();
         // The default user is that of Apereo CAS.
         let mut url = format!("{kind}://{}@{place}", user.unwrap_or("sa"));
         let schema = parts

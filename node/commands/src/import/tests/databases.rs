@@ -175,3 +175,32 @@ fn a_rest_service_is_imported_only_with_https() {
         );
     }
 }
+
+#[test]
+fn a_database_is_not_imported_with_an_unknown_encoder_or_flag() {
+    for line in [
+        format!("{ENCODER}.type=${{NO_SUCH_ENCODER}}"),
+        "cas.authn.jdbc.query[0].field-expired={cipher}AAAA".to_owned(),
+    ] {
+        let import = import(&format!("{QUERY}{line}")).unwrap();
+        assert!(
+            loaded(&import.toml("cas.properties"))
+                .authn
+                .sql
+                .0
+                .is_empty()
+        );
+        assert!(row(&import, "query[0].sql").note.contains("cannot be read"));
+    }
+}
+
+#[test]
+fn another_user_name_is_reported_and_a_password_in_the_url_is_dropped() {
+    let query = QUERY.replace("//db.", "//app:in-the-url@db.");
+    let text = format!("{query}cas.person-directory.principal-attribute=uuid");
+    let import = import(&text).unwrap();
+    let row = row(&import, "directory.principal-attribute");
+    assert!(row.matters() && row.note.contains("user_column"), "{row:?}");
+    let told = format!("{}{:?}", import.toml("cas.properties"), import.outcomes);
+    assert!(!told.contains("in-the-url"), "{told}");
+}
