@@ -611,6 +611,7 @@ impl<'a> AuthenticationMut<'a> {
     /// says, or would say if it answered.
     pub fn add_hook_attribute(&mut self, name: &str, values: Option<&[String]>) {
         let is_taken = is_mark(name)
+            || super::official::is_identifier(name)
             || UPSTREAM_FACTS
                 .iter()
                 .any(|fact| fact.eq_ignore_ascii_case(name))

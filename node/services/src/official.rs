@@ -124,6 +124,20 @@ pub fn is_same(one: &str, other: &str) -> bool {
     plain(one).eq_ignore_ascii_case(plain(other))
 }
 
+/// Whether services recognise a user by this attribute.
+pub fn is_identifier(name: &str) -> bool {
+    let identifiers = [
+        SUBJECT_ID,
+        PAIRWISE_ID,
+        TARGETED_ID,
+        "eduPersonPrincipalName",
+        "eduPersonUniqueId",
+        "eduPersonOrcid",
+        "schacPersonalUniqueCode",
+    ];
+    identifiers.iter().any(|one| is_same(one, name))
+}
+
 /// Whether the values of an attribute end in a scope.
 pub fn is_scoped(name: &str) -> bool {
     SCOPED.iter().any(|one| is_same(one, name))

@@ -16,8 +16,6 @@ use crate::attributes::{self, Attributes};
 use crate::authentication::without_hook_attributes;
 use crate::official::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID};
 
-const PRINCIPAL_NAME: &str = "eduPersonPrincipalName";
-const IDENTIFIERS: [&str; 4] = [PRINCIPAL_NAME, SUBJECT_ID, PAIRWISE_ID, TARGETED_ID];
 const AFFILIATION: &str = "eduPersonAffiliation";
 /// The values that eduPerson allows. Services drop others.
 const AFFILIATIONS: [&str; 8] = [
@@ -53,7 +51,7 @@ pub(super) fn complete(
     provider: &Provider<'_>,
     generator: Option<&PersistentId>,
 ) -> (Attributes, Vec<Decision>) {
-    // *Security*: the login hook must neither give an identifier nor its source.
+    // *Security*: the login hook must not give the source of an identifier.
     let account = without_hook_attributes(principal);
     let subject = Subject {
         principal: &account,
@@ -61,14 +59,10 @@ pub(super) fn complete(
         generator,
     };
     let mut all = principal.attributes.clone();
-    all.retain(|(name, _)| {
-        let is_identifier = IDENTIFIERS.iter().any(|one| one.eq_ignore_ascii_case(name));
-        !is_identifier || attributes::get(&account.attributes, name).is_some()
-    });
     add_values(&mut all, provider.settings);
     let one = |value: Result<String, Lack>| value.map(|value| vec![value]);
     let computed = [
-        (PRINCIPAL_NAME, one(subject.principal_name())),
+        ("eduPersonPrincipalName", one(subject.principal_name())),
         ("eduPersonScopedAffiliation", subject.affiliations(&all)),
         (
             "schacHomeOrganization",
