@@ -122,7 +122,8 @@ fn read_verdict(answer: &Answer) -> Result<Verdict, RestError> {
 fn read_user(body: &[u8]) -> Option<Principal> {
     let user: Value = serde_json::from_slice(body).ok()?;
     let id = match user.get("id")? {
-        Value::Number(number) => number.to_string(),
+        // A larger number has lost digits, and may equal another user's.
+        Value::Number(number) => number.as_u64()?.to_string(),
         other => composed(other.as_str()?.trim()).into_owned(),
     };
     if id.is_empty() || id.len() > USERNAME_MAX || id.contains(char::is_control) {
@@ -194,6 +195,7 @@ mod tests {
             "ok",
             "{}",
             r#"{"id": ""}"#,
+            r#"{"id": 123456789012345678901}"#,
             r#"{"id": "a\nb"}"#,
             r#"{"id": "ada", "attributes": "x"}"#,
             r#"{"id": "ada", "attri"#,

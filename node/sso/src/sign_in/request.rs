@@ -143,7 +143,7 @@ pub async fn identify<F: Future<Output = Response> + Send + 'static>(
     began: Instant,
     handler: impl FnOnce(Request) -> F,
 ) -> Response {
-    let client = ClientInfo::of(sso, &request, began);
+    let mut client = ClientInfo::of(sso, &request, began);
     let matched = request.extensions().get::<MatchedPath>().cloned();
     let endpoint = matched.as_ref().map_or("other", MatchedPath::as_str);
     // The highest level, so that log lines of every level have the request id.
@@ -162,9 +162,12 @@ pub async fn identify<F: Future<Output = Response> + Send + 'static>(
         };
         let hand_back = hand_back::status_of(request.headers());
         let method = request.method();
-        let serves = sso.serves()
-            || answers_unready(sso, method, endpoint)
-            || (is_form(sso, method, endpoint) && sso.serves_soon().await);
+        let mut serves = sso.serves() || answers_unready(sso, method, endpoint);
+        if !serves && is_form(sso, method, endpoint) {
+            serves = sso.serves_soon().await;
+            // A node that starts has only now agreed on ticket time with its peers.
+            client.arrived_at = sso.tickets.now();
+        }
         let mut response = if serves {
             let keep = sso.under_way(method, endpoint, request.uri().query());
             request.extensions_mut().insert(client);

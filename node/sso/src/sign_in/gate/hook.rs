@@ -17,8 +17,9 @@ use castor_upstream::hook::{self, Event, Interrupt, Question, Resumed, Verdict};
 
 /// What nodes announce that know the hook.
 pub const HOOK_KNOWN_AS: &str = "hook";
-/// A ticket may be stamped this long after its factor was checked.
-const ISSUE_MS: u64 = 60_000;
+/// A ticket may be stamped this long after its request arrived, which is when its factor is checked. Twice the longest
+/// `http.request_timeout`.
+const ISSUE_MS: u64 = 10 * 60_000;
 
 /// Why the hook does not let a user go on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
