@@ -54,7 +54,7 @@ pub enum OpenError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
     #[error(
-        "TLS: {0}; check ca_file, the host in url, and whether the server's certificate has expired"
+        "TLS: {0}; check ca_file, the host in url, and whether the server's certificate has expired. A database on this host may have tls = false"
     )]
     Tls(String),
     #[error("{0}")]

@@ -54,7 +54,7 @@ reasons! {
     Ambiguous = "ambiguous":
         "Several accounts have this user name. Make the names unique in the directory.",
     Disabled = "disabled":
-        "The account is disabled. Enable it in the directory or the users file.",
+        "The account is disabled. Enable it in the directory, database or users file.",
     NoPassword = "no_password":
         "The account has no password. Set one in the directory.",
     NotAllowed = "not_allowed":
