@@ -82,7 +82,9 @@ fn a_bad_hook_lets_nobody_in_and_an_interrupt_outlives_its_node() {
             .body
             .contains("authenticationSuccess")
     );
-    assert!(copy.get(&back).asks_for_password());
+    let replayed = copy.get(&back);
+    assert!(replayed.body.contains("type=\"password\""), "{replayed:?}");
+    assert!(!copy.cookies.contains_key("TGC"));
 
     let (name, password) = (&demo.cluster.username, &demo.cluster.password);
     let refused = demo

@@ -14,8 +14,8 @@ use crate::util::{Browser, Cluster, Options};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const SERVICE: &str = "https://portal.example.edu/home";
-const ALLOCATIONS_MAX: usize = 210;
-const READINGS_MAX: u64 = 32;
+const ALLOCATIONS_MAX: usize = 192;
+const READINGS_MAX: u64 = 17;
 
 #[tokio::test]
 async fn a_ticket_and_its_validation_stay_within_their_budget() {
