@@ -8,9 +8,9 @@
 
 use std::hint::black_box;
 
-use castor_config::clock;
 use castor_services::definition::{RegisteredService, Report};
 use castor_services::registry::Snapshot;
+use castor_util::clock;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -6,12 +6,12 @@ use anyhow::Context as _;
 
 use crate::app::{App, AppError};
 use castor_commands::{Done, Failure};
-use castor_config::clock::{Clock, Rng};
 use castor_config::{self as config, Loaded, Sources};
 use castor_ops::lifecycle::Signals;
 use castor_ops::logging::{self, Logging};
 use castor_preflight::problem::Problem;
 use castor_preflight::{self as preflight, problem};
+use castor_util::clock::{Clock, Rng};
 
 /// Waits before a second look at files with a mistake: somebody may be writing them.
 #[expect(

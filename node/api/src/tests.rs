@@ -64,7 +64,7 @@ fn read_all(text: &str) {
     reads::<sessions::Sessions>(text);
     reads::<sessions::Session>(text);
     reads::<sessions::Ended>(text);
-    reads::<settings::Running>(text);
+    reads::<settings::Running<serde_json::Value>>(text);
     reads::<status::Status>(text);
     reads::<status::Bootstrap>(text);
     reads::<status::Point>(text);

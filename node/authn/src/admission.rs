@@ -3,8 +3,8 @@
 //! A source that does not answer is no source that says no. So there are three answers, and whoever asks decides what
 //! "not now" means for them.
 
-use castor_config::boxed;
 use castor_proto::ticket::Principal;
+use castor_util::boxed;
 
 use super::attributes::IncompleteSource;
 use super::{AccountDetails, Chain, Rejection, Verdict, is_taken};

@@ -14,7 +14,7 @@ use castor_proto::seal::keyring::{KeyRing, Purpose};
 use zeroize::Zeroizing;
 
 use super::password::{Cost, DEFAULT_COST, StoredHash};
-use castor_config::clock::Rng;
+use castor_util::clock::Rng;
 
 /// The key that assigns costs to unknown names.
 ///

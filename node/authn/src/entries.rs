@@ -8,7 +8,7 @@ use toml::Spanned;
 
 use crate::attribute_list::Attributes;
 use castor_config::SESSION_ATTRIBUTES_MAX;
-use castor_config::text::look_alike;
+use castor_util::text::look_alike;
 
 /// Most mistakes that are reported.
 const MISTAKES_MAX: usize = 100;

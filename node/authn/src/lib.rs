@@ -46,8 +46,8 @@ use prometheus::core::Collector;
 use prometheus::{IntCounterVec, Opts, Registry};
 use zeroize::Zeroizing;
 
-use castor_config::boxed;
-use castor_config::clock;
+use castor_util::boxed;
+use castor_util::clock;
 
 pub use admission::{AccountState, Admission, Admitted, Identity, Trace};
 use attributes::{Source, Sources};

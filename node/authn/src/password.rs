@@ -22,7 +22,7 @@ use subtle::ConstantTimeEq as _;
 use tokio::sync::oneshot;
 use zeroize::Zeroizing;
 
-use castor_config::clock::{self, Rng};
+use castor_util::clock::{self, Rng};
 
 /// Default cost: 19 MiB, 2 passes, 1 lane.
 pub const DEFAULT_COST: Cost = Cost {

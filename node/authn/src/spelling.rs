@@ -150,7 +150,7 @@ mod tests {
     use crate::costs::NameKey;
     use crate::file::FileAuthenticator;
     use crate::password::{hash, tests::CHEAP};
-    use castor_config::clock::Rng;
+    use castor_util::clock::Rng;
 
     const COMPOSED: &str = "Ren\u{e9}e";
     const APART: &str = "Rene\u{301}e";

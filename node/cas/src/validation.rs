@@ -16,12 +16,12 @@ use crate::outcome::{AuthenticationFacts, Outcome, Success};
 use crate::pgt_callback::Delivery;
 use crate::pgt_callback::deliver_pgt;
 use castor_cluster::tickets::{ClaimRequest, Recalled};
-use castor_config::clock;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
 use castor_services::service_url::{self, ServiceUrl};
 use castor_sso::gate::{self, ConsumedTicket, NotConsumed};
 use castor_sso::sign_in::request::{RequestContext, log_ticket};
+use castor_util::clock;
 use castor_web::form::{Form, FormError};
 
 /// Most characters of a URL in the audit event of a refusal.

@@ -21,8 +21,8 @@ use zeroize::Zeroizing;
 use crate::documents::{self, Change, Documents, SAML_KEY};
 use crate::keys::{self, Keeper, Stored};
 use crate::questions::Questions;
-use castor_config::clock::{Clock, Rng};
 use castor_config::{Config, Live};
+use castor_util::clock::{Clock, Rng};
 
 /// The nodes of one cluster.
 pub struct Site {

@@ -10,11 +10,11 @@ use super::services::metadata;
 use super::source::{SourceArgs, checked};
 use super::{Done, Failure, confirm, import, print, print_json, say};
 use castor_api::settings::Running;
-use castor_config::clock::{Clock, Rng};
-use castor_config::words::count_of;
 use castor_config::{self as config, reference};
 use castor_preflight as preflight;
 use castor_services::file;
+use castor_util::clock::{Clock, Rng};
+use castor_util::words::count_of;
 
 /// Checks, shows and explains the configuration.
 #[derive(Debug, Args)]
@@ -77,7 +77,7 @@ enum ConfigCommand {
 
 fn show_running(node: &NodeArgs, json: bool) -> Done {
     let answer = Client::new(node)?.get("/admin/v1/config")?;
-    let running: Running = read_answer(&answer)?;
+    let running: Running<reference::Shown> = read_answer(&answer)?;
     for line in &running.left_out {
         say(&format!("warning: not in effect: {line}"));
     }

@@ -10,7 +10,7 @@ use super::client::{Client, Older, read_answer};
 use super::table::{harmless, table};
 use super::{Done, print, print_json, say};
 use castor_api::documents::{Change, Changed, Documents, Judged, Shown, Versions};
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// A kind of documents.
 #[derive(Clone, Copy, Debug)]

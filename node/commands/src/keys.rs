@@ -6,7 +6,7 @@ use super::client::{Client, NodeArgs, encode, read_answer};
 use super::table::{self, Column, cell};
 use super::{Done, print, print_json, say};
 use castor_api::keys::{Changed, Key, Keys, Ring};
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// Shows the cluster key ring, and rotates its keys on all nodes without downtime.
 #[derive(Debug, Args)]

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 use super::{Done, Failure, print};
 use castor_authn::password::{DEFAULT_COST, hash};
 use castor_authn::spelling::composed;
-use castor_config::clock::Rng;
+use castor_util::clock::Rng;
 
 /// Longest line that is read.
 const LINE_BYTES_MAX: u64 = 4096;

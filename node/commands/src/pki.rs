@@ -11,8 +11,8 @@ use clap::{Args, Subcommand};
 
 use super::setup::secrets::new_ring;
 use super::{Done, Failure, print, renewal, say};
-use castor_config::clock::{Clock, Rng};
-use castor_config::files::{self, PRIVATE, PUBLIC};
+use castor_util::clock::{Clock, Rng};
+use castor_util::files::{self, PRIVATE, PUBLIC};
 
 /// Creates the cluster CA, the key ring and node certificates.
 #[derive(Debug, Args)]

@@ -14,7 +14,7 @@ use x509_parser::extensions::GeneralName;
 
 use super::pki::cluster_of;
 use super::setup::secrets::{AUTHORITY_DAYS, BROWSER_DAYS, NODE_DAYS};
-use castor_config::files::{self, PRIVATE, PUBLIC};
+use castor_util::files::{self, PRIVATE, PUBLIC};
 
 const END: &str = "-----END CERTIFICATE-----";
 
@@ -275,7 +275,7 @@ mod tests {
     use castor_replication::driver::tls::{IdentityPem, NodeIdentity};
 
     use super::*;
-    use castor_config::clock::Clock;
+    use castor_util::clock::Clock;
 
     /// Whether the certificate of the node in `from` is trusted where the files of `at` are installed.
     fn trusts(at: &Path, from: &Path) -> bool {

@@ -12,7 +12,7 @@ use castor_api::sessions::{Ended, Session, Sessions, Visited};
 use castor_api::status::Status;
 use castor_config::Period;
 use castor_config::value::Value as _;
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// Lists, shows and ends SSO sessions.
 #[derive(Debug, Args)]

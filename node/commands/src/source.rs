@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::path::PathBuf;
 
-use castor_config::clock::{Clock, Rng};
 use castor_config::{self as config, Sources};
 use castor_preflight::{Checked, problem};
+use castor_util::clock::{Clock, Rng};
 use clap::Args;
 
 use super::Failure;

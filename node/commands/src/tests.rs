@@ -68,7 +68,7 @@ fn an_authority_a_ring_and_a_certificate_make_a_node() {
         authority: &authority,
     };
     let node = castor_proto::ids::NodeName::parse("cas1").unwrap();
-    let now = castor_config::clock::Clock::system().wall_ms();
+    let now = castor_util::clock::Clock::system().wall_ms();
     castor_replication::driver::tls::NodeIdentity::from_pem(&pem, "example", &node, now).unwrap();
     let ring = String::from_utf8(read("keyring")).unwrap();
     castor_proto::seal::keyring::KeyRing::parse(&ring).unwrap();
@@ -169,7 +169,7 @@ fn an_account_is_tested_from_an_address() {
     let hash = castor_authn::password::hash(
         "x",
         castor_authn::password::DEFAULT_COST,
-        &castor_config::clock::Rng::seeded(1),
+        &castor_util::clock::Rng::seeded(1),
     );
     let user = format!(
         "[[user]]\nname = \"lee\"\npassword = \"{}\"\n",

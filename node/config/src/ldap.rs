@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use castor_ldap::{Server, dn, filter};
+use castor_ldap_syntax::{Server, dn, filter};
 use serde::Deserialize;
 
 use super::types::Period;
@@ -191,7 +191,7 @@ impl Directory {
             .map(|url| Server::parse(url, self.start_tls));
         let servers: Vec<Server> = servers.collect::<Result<_, _>>()?;
         let is_open = |server: &&Server| {
-            server.security == castor_ldap::Security::Plain && !server.is_local()
+            server.security == castor_ldap_syntax::Security::Plain && !server.is_local()
         };
         match servers.iter().find(is_open) {
             Some(server) => Err(format!(

@@ -4,26 +4,19 @@
 //! before any port is bound. The sections (one file each) are the only list of keys: the parser,
 //! the reference and `config show` are made from them. The contents of files that the configuration
 //! names (certificates, users, definitions) are checked by the modules that use them.
-//!
-//! Beside the configuration stands what every room above needs: [`clock`], the only place that reads the clocks and the random
-//! source; [`files`], which writes files completely or not at all; [`lists`], which tells a list that was cut off from one that
-//! somebody has left; and [`words`] that depend on a number.
 
 mod attributes;
 mod audit;
 mod authn;
-pub mod clock;
 mod cluster;
 pub mod cluster_settings;
 mod console;
 mod duo;
 mod factors;
 pub mod federation;
-pub mod files;
 mod hook;
 mod http;
 mod ldap;
-pub mod lists;
 mod live;
 mod log;
 mod logout;
@@ -35,14 +28,12 @@ mod ops;
 mod outbound;
 mod passkeys;
 pub mod pem;
-pub mod percent;
 pub mod reference;
 mod saml;
 pub mod schema;
 mod services;
 pub mod source;
 mod sql;
-pub mod text;
 mod themes;
 mod tickets;
 pub mod types;
@@ -50,16 +41,12 @@ pub mod upstream;
 mod validation;
 pub mod value;
 mod web;
-pub mod words;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use castor_proto::ids::NodeName;
 
-/// Boxes the future of an `async fn`. Use it on large functions that other crates await: the compiler builds an unboxed
-/// future again in each of them, with everything that it awaits.
-pub use async_recursion::async_recursion as boxed;
 pub use attributes::{
     AttributeSource, AttributeSources, DatabaseSettings, Merge, SESSION_ATTRIBUTES_MAX,
 };

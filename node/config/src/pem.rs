@@ -7,8 +7,8 @@ use castor_signing::pem::{self, is_der};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
-use super::files;
-use super::text::{self, NotText};
+use castor_util::files;
+use castor_util::text::{self, NotText};
 
 /// Largest file. The CA bundle of a system has about 200 KiB.
 const BYTES_MAX: u64 = 8 << 20;

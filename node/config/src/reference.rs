@@ -7,10 +7,10 @@ use std::fmt::Write as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::clock::stamp;
 use super::schema::{Change, KeySpec, Resolved};
 use super::sections;
 use super::source::Origin;
+use castor_util::clock::stamp;
 
 /// Stands for a secret.
 const HIDDEN: &str = "***";

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
 
-use super::files;
 use super::schema::Problem;
-use super::text::{decode, look_alike};
+use castor_util::files;
+use castor_util::text::{decode, look_alike};
 
 /// Largest configuration or secret file that is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -59,7 +59,11 @@ impl std::fmt::Display for Origin {
         match self {
             Self::Default => f.write_str("default"),
             Self::Cluster { who, when } => {
-                write!(f, "cluster, set by {who} at {}", crate::clock::stamp(*when))
+                write!(
+                    f,
+                    "cluster, set by {who} at {}",
+                    castor_util::clock::stamp(*when)
+                )
             }
             Self::File { path, line } => write!(f, "{}:{line}", path.display()),
             Self::Env(name) => write!(f, "environment {name}"),

@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 use super::processes::signal_child;
 use super::state::{make_folder, write_private};
 use super::web_ca::WebCa;
-use castor_config::clock::{self, Clock, Rng};
+use castor_util::clock::{self, Clock, Rng};
 
 const SUFFIX: &str = "dc=example,dc=edu";
 /// Who can sign in with the demo's password.

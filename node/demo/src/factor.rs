@@ -16,7 +16,7 @@ use super::app::encode;
 use super::fetch::Fetch;
 use super::login::{Person, text};
 use super::state::write_private;
-use castor_config::clock::Clock;
+use castor_util::clock::Clock;
 
 /// The user.
 pub(super) const FACTOR_USER: &str = "casfactor";

@@ -19,9 +19,9 @@ use super::web_ca::Identity;
 use castor_authn::password;
 use castor_commands::demo::DemoArgs;
 use castor_commands::setup::texts::{NodeText, REQUEST_ID_HEADER, voters};
-use castor_config::clock::Rng;
 use castor_config::{self as config, Sources, source::Origin};
 use castor_services::file::definitions;
+use castor_util::clock::Rng;
 
 /// Longest path of a Unix socket that every system takes.
 const SOCKET_PATH_MAX: usize = 100;
@@ -429,8 +429,8 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use castor_config::clock::Clock;
     use castor_services::file::ServiceFolder;
+    use castor_util::clock::Clock;
 
     #[derive(Parser)]
     struct Program {

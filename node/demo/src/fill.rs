@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, header};
 use super::fetch::{Fetch, Target};
 use super::files::NodeFiles;
 use super::tell;
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// Sessions for each request: a second or two of work.
 const STEP: u64 = 2_000;

@@ -38,9 +38,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use castor_commands::demo::DemoArgs;
 use castor_commands::{Done, Failure};
 
-use castor_config::clock::{self, Clock, Rng};
-use castor_config::words::count_of;
 use castor_ops::server::Running;
+use castor_util::clock::{self, Clock, Rng};
+use castor_util::words::count_of;
 use castor_web::paths::SAML_METADATA;
 use cluster_json::{ClusterFile, ClusterNode};
 use directory::{Directory, Slapd};

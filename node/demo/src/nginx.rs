@@ -18,7 +18,7 @@ use super::processes::signal_child;
 use super::state::{make_folder, write_private};
 use super::web_ca::Identity;
 use castor_commands::setup::texts::NginxText;
-use castor_config::clock;
+use castor_util::clock;
 
 /// Header by which the demo's applications learn which node answered.
 pub(super) const UPSTREAM_HEADER: &str = "Castor-Demo-Upstream";

@@ -22,7 +22,7 @@ use tokio::process::{Child, Command};
 
 use super::fetch::Fetch;
 use super::files::NodeFiles;
-use castor_config::clock;
+use castor_util::clock;
 
 /// How long the nodes may take until all are ready.
 const READY_TIME: Duration = Duration::from_secs(60);

@@ -13,7 +13,7 @@ use castor_replication::driver::pki::Authority;
 use super::files::{CLUSTER, NodeFiles};
 use super::state::make_folder;
 use castor_commands::setup::secrets::{self, AUTHORITY_DAYS, Identity, Term};
-use castor_config::clock::{Clock, Rng};
+use castor_util::clock::{Clock, Rng};
 
 /// Makes what is missing.
 ///

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use castor_commands::setup::make_folder;
 use castor_commands::setup::random_password;
-use castor_config::clock::Rng;
+use castor_util::clock::Rng;
 
 /// File that marks a demo folder.
 pub(super) const MARKER: &str = "demo.json";

@@ -10,7 +10,7 @@ use super::files::NodeFiles;
 use super::state::{ADMIN, HELP_DESK, USERNAME};
 use super::{Up, app};
 use castor_commands::demo::DemoArgs;
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 fn say(text: &str) {
     let mut out = std::io::stdout().lock();

@@ -10,7 +10,7 @@ use castor_replication::driver::pki::Authority;
 
 use super::state::make_folder;
 use castor_commands::setup::secrets::{self, AUTHORITY_DAYS, BROWSER_DAYS, Term};
-use castor_config::clock::Clock;
+use castor_util::clock::Clock;
 
 pub(super) use castor_commands::setup::secrets::Identity;
 

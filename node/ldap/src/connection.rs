@@ -17,13 +17,13 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use zeroize::Zeroizing;
 
-use crate::addresses;
-use crate::ber;
 use crate::error::{Error, remedy, says};
-use crate::filter::{Template, Values};
 use crate::message::{self, Answer, Entry, Outcome, Scope, Search};
-use crate::server::{Security, Server};
 use crate::servers::ServerState;
+use castor_ldap_syntax::ber;
+use castor_ldap_syntax::filter::{Template, Values};
+use castor_ldap_syntax::{Security, Server};
+use castor_util::addresses;
 
 /// Limits for what one server can make this process do.
 #[derive(Debug, Clone, Copy)]

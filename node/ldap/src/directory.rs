@@ -7,16 +7,16 @@ use rustls::ClientConfig;
 use zeroize::Zeroizing;
 
 use crate::connection::{Bound, Connection, Limits};
-use crate::dn;
 use crate::error::Error;
-use crate::filter::{Template, Values};
 use crate::groups::Groups;
 use crate::message::{Entry, Scope, Search};
 use crate::pool::{Account, Pool, PoolSettings, PoolStatus};
 use crate::ranges;
-use crate::server::Server;
 use crate::servers::Servers;
 use crate::state::{self, Notice, Problem, Refusal, Standing};
+use castor_ldap_syntax::Server;
+use castor_ldap_syntax::dn;
+use castor_ldap_syntax::filter::{Template, Values};
 
 /// Attributes that identify a person and say whether the account is in use; fetched together with the configured
 /// ones.

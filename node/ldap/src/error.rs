@@ -1,7 +1,7 @@
 //! Why a directory could not be asked, in one line for the operator, without names and passwords.
 
 use crate::connection::is_trouble;
-use crate::server::Server;
+use castor_ldap_syntax::Server;
 
 /// A problem between Castor and a server. None of these is an answer about a person.
 #[derive(Debug, Clone, thiserror::Error)]

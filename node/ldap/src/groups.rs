@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::connection::Connection;
-use crate::dn::folded;
 use crate::error::Error;
-use crate::filter::{Template, Values};
 use crate::message::{Scope, Search};
+use castor_ldap_syntax::dn::folded;
+use castor_ldap_syntax::filter::{Template, Values};
 
 /// Entries in one answer: Active Directory returns at most 1,000.
 const PAGE: u16 = 500;

@@ -4,28 +4,23 @@
 //! - [`filter`], [`dn`]: templates that are parsed once, and in which a name cannot change the
 //!   syntax
 //! - [`state`]: what the answer to a bind says about an account
-//! - [`addresses`]: connects to a name with several addresses; also for other protocols than LDAP
-//! - `connection`, `message`, `ber`: the protocol (RFC 4511), as far as it is needed
+//! - `connection`, `message`: the protocol (RFC 4511), as far as it is needed
 //!
 //! Whatever a server sends, nothing panics and no memory grows without limit: sizes are checked before anything is read,
 //! and each operation has one deadline. Referrals are never followed.
 
-pub mod addresses;
-mod ber;
 mod connection;
 mod directory;
-pub mod dn;
 mod error;
-pub mod filter;
 mod groups;
 mod message;
 mod password;
 mod pool;
 mod ranges;
-mod server;
 mod servers;
 pub mod state;
 
+pub use castor_ldap_syntax::{Security, Server, dn, filter};
 pub use connection::Limits;
 pub use directory::{Directory, Lookup, Person, SearchBase, Settings, SignIn};
 pub use error::Error;
@@ -33,4 +28,3 @@ pub use groups::Groups;
 pub use message::{Entry, Scope};
 pub use password::{NewPassword, Weakness};
 pub use pool::{Account, PoolSettings, PoolStatus};
-pub use server::{Security, Server};

@@ -2,8 +2,10 @@
 
 use zeroize::Zeroizing;
 
-use crate::ber::{BOOLEAN, ENUMERATED, INTEGER, Malformed, OCTETS, Reader, SEQUENCE, SET, Writer};
-use crate::filter::{Template, Values};
+use castor_ldap_syntax::ber::{
+    BOOLEAN, ENUMERATED, INTEGER, Malformed, OCTETS, Reader, SEQUENCE, SET, Writer,
+};
+use castor_ldap_syntax::filter::{Template, Values};
 
 /// Password policy (draft-behera-ldap-password-policy 6.1).
 pub(crate) const POLICY: &str = "1.3.6.1.4.1.42.2.27.8.5.1";
@@ -112,7 +114,7 @@ pub(crate) enum Answer {
 pub(crate) fn read(message: &[u8]) -> Result<(i64, Answer), Malformed> {
     let mut message = Reader::new(message).inside(SEQUENCE)?;
     let number = message.integer(INTEGER)?;
-    let (tag, body) = message.next()?;
+    let (tag, body) = message.next_element()?;
     let body = Reader::new(body);
     let answer = match tag {
         0x64 => Answer::Entry(entry(body)?),
@@ -148,7 +150,7 @@ fn outcome(mut body: Reader<'_>, mut after: Reader<'_>) -> Result<Outcome, Malfo
     let says = says.chars().take(SAYS_MAX).collect();
     let mut value = None;
     while !body.is_empty() {
-        if let (0x8b, found) = body.next()? {
+        if let (0x8b, found) = body.next_element()? {
             value = Some(found.to_vec());
         }
     }

@@ -2,8 +2,8 @@
 
 use crate::connection::Connection;
 use crate::error::Error;
-use crate::filter::{Template, Values};
 use crate::message::{Entry, Scope, Search};
+use castor_ldap_syntax::filter::{Template, Values};
 
 /// Most parts of one attribute: with the usual 1,500 values each, 150,000.
 const PARTS_MAX: usize = 100;

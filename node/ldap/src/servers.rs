@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::connection::{Connection, Limits};
 use crate::error::Error;
 use crate::pool::Account;
-use crate::server::Server;
+use castor_ldap_syntax::Server;
 
 /// How often a server that is away is asked whether it is back.
 const ASKED_EVERY: Duration = Duration::from_secs(10);
@@ -213,7 +213,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::server::Security;
+    use castor_ldap_syntax::Security;
 
     #[tokio::test]
     async fn a_server_that_answers_again_is_the_first_again() {

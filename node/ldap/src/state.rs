@@ -5,8 +5,8 @@
 //! [`Refusal::is_proven`] tells whether the password was right: only then may a person see the state, and a lock never
 //! proves it.
 
-use crate::ber::{Reader, SEQUENCE, integer};
 use crate::message::{Entry, Outcome, POLICY};
+use castor_ldap_syntax::ber::{Reader, SEQUENCE, integer};
 
 /// Why a person cannot sign in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -131,7 +131,7 @@ fn policy(value: &[u8]) -> Option<Policy> {
     let mut policy = Policy::default();
     let mut parts = Reader::new(value).inside(SEQUENCE).ok()?;
     if let Some(warning) = parts.optional(0xa0).ok()? {
-        let (tag, number) = Reader::new(warning).next().ok()?;
+        let (tag, number) = Reader::new(warning).next_element().ok()?;
         let number = u64::try_from(integer(number).ok()?).ok();
         match tag {
             0x80 => policy.expires_in = number,

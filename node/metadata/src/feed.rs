@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use castor_config::words::hexadecimal;
 use castor_documents::{SharedVersions, Versions};
 use castor_saml::keys::Certificate;
 use castor_saml::metadata::{Error, Metadata, Stamp, Trust, Validity, extract, read, read_as};
 use castor_saml::signature;
 use castor_saml::xml::{Element, decoded};
+use castor_util::words::hexadecimal;
 use jiff::{SignedDuration, Timestamp};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::process::setpriority_process;

@@ -11,7 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::feed::{Feed, LONG};
 use super::state::State;
-use castor_config::files::read_up_to;
+use castor_util::files::read_up_to;
 
 /// Most files of a folder.
 const FILES_MAX: usize = 10_000;

@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 
 use super::*;
 use castor_cluster::documents::SERVICE;
-use castor_config::clock::Clock;
 use castor_services::definition::Report;
 use castor_services::registry::Snapshot;
+use castor_util::clock::Clock;
 
 const METADATA: Namespace = Namespace::new("md", "urn:oasis:names:tc:SAML:2.0:metadata");
 const WIKI: &str = "https://wiki.example.org/saml";

@@ -13,12 +13,12 @@ use crate::client_credentials::ClientToken;
 use crate::issuer::Issuer;
 use crate::keys::{published, signing};
 use crate::sealed::{AccessToken, unseal};
-use castor_config::clock;
 use castor_ops::audit::{Action, Why};
 use castor_sso::gate::{
     self, ActiveClient, AuthorizedClient, AuthorizedGrant, Denial, PresentedToken,
 };
 use castor_sso::sign_in::request::RequestContext;
+use castor_util::clock;
 
 /// The claim of a JWT with the sealed token.
 const SEALED: &str = "sealed_token";

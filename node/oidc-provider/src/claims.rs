@@ -3,13 +3,13 @@
 use castor_oidc::claims::Names;
 use jiff::Timestamp;
 
-use castor_config::clock;
 use castor_services::authentication::Method;
 use castor_services::contexts::{Context, MULTI_FACTOR, PASSWORD_PROTECTED};
 use castor_services::oidc::{PersonClaims, names};
 use castor_services::user_view::UserView;
 use castor_sso::gate::Authorized;
 use castor_sso::sign_in::request::RequestContext;
+use castor_util::clock;
 
 /// The attributes behind the claims, and the scopes of this installation.
 pub(crate) fn claim_names(context: &RequestContext<'_>) -> Names {

@@ -12,13 +12,13 @@ use serde_json::Value;
 
 use crate::issuer::Issuer;
 use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
-use castor_config::clock;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
 use castor_services::oidc::{ClientProof, OidcTerms};
 use castor_sso::gate::ActiveClient;
 use castor_sso::sign_in::request::{HttpRequest, RequestContext};
 use castor_sso::sign_in::target::LoginRefusal;
+use castor_util::clock;
 use castor_web::form::{self, Form};
 use castor_web::headers;
 use castor_web::paths::OIDC_TOKEN;

@@ -22,11 +22,11 @@ use crate::keys::signing;
 use crate::sealed::{AccessToken, RefreshToken, seal, unseal};
 use crate::single_claims::SingleClaims;
 use castor_cluster::tickets::ClaimRequest;
-use castor_config::clock;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::oidc::{OFFLINE_ACCESS, OPENID};
 use castor_sso::gate::{self, ActiveClient, AuthorizedGrant, Denial, PresentedToken};
 use castor_sso::sign_in::request::{HttpRequest, RequestContext, log_ticket};
+use castor_util::clock;
 use castor_web::form::Form;
 use castor_web::paths::OIDC_TOKEN;
 

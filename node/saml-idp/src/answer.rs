@@ -19,11 +19,12 @@ use crate::issuer::Issuer;
 use crate::name_id::session_index;
 use crate::release::Release;
 use crate::request::Request;
-use castor_config::{Config, clock};
+use castor_config::Config;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::user_view::UserView;
 use castor_sso::gate::Authorized;
 use castor_sso::sign_in::request::RequestContext;
+use castor_util::clock;
 use castor_web::pages::ErrorKind;
 
 /// How long a service may take to use an assertion.

@@ -16,10 +16,10 @@ use crate::application::Application;
 use crate::issuer::Issuer;
 use crate::request::Request;
 use crate::single_sign_on::malformed;
-use castor_config::words::count_of;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_sso::sign_in::request::RequestContext;
 use castor_sso::sign_in::target::LoginRefusal;
+use castor_util::words::count_of;
 use castor_web::pages::ErrorKind;
 
 /// How old a request may be, besides a wrong clock.

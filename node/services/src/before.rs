@@ -12,8 +12,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::RegisteredService;
-use castor_config::clock::timer_now;
-use castor_config::lists::{AT_ONCE, are_few};
+use castor_util::clock::timer_now;
+use castor_util::lists::{AT_ONCE, are_few};
 
 /// Definitions by the file that has them.
 pub(super) type KnownDefinitions = HashMap<PathBuf, Arc<RegisteredService>>;

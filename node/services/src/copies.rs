@@ -16,7 +16,7 @@ use super::before::{Before, KnownDefinitions, Missing};
 use super::definition::Standing;
 use super::file::{LoadError, Loaded, definitions, examine_file, load_again};
 use super::stored::{Stored, StoredDefinition};
-use castor_config::files::{self, PRIVATE};
+use castor_util::files::{self, PRIVATE};
 
 /// The place of the copies in `node.state_folder`.
 pub const COPIES: &str = "definitions";

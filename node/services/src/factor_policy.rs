@@ -12,8 +12,8 @@ use super::factors::Factor;
 use super::pattern::Pattern;
 use super::rules::{Condition, Truth, is_selected};
 use castor_config as config;
-use castor_config::clock;
 use castor_config::types::SignInProtocol;
+use castor_util::clock;
 
 /// The factors that somebody needs, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use castor_config::words::hexadecimal;
 use castor_oidc::claims::{Claims, Names, Shape};
 use castor_oidc::jwk::Jwk;
 use castor_oidc::{Secret, redirect_uri};
 use castor_proto::ticket::Principal;
 use castor_signing::KeyKind;
 use castor_url::Url;
+use castor_util::words::hexadecimal;
 
 use super::attributes::Attributes;
 use super::authentication::Authentication;

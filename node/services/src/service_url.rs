@@ -14,7 +14,7 @@ use castor_proto::text::all_bytes;
 
 use super::dots::has_dots;
 use super::url::{authority_end, path_end, split_scheme, without_session};
-use castor_config::percent;
+use castor_util::percent;
 
 /// A service URL to which a browser can be redirected.
 #[derive(Debug, Clone, PartialEq, Eq)]

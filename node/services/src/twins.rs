@@ -16,7 +16,7 @@ use super::address::literal;
 use super::definition::{Protocol, RegisteredService, whole};
 use super::json;
 use super::uploaded::{self, METADATA};
-use castor_config::clock::monotonic;
+use castor_util::clock::monotonic;
 
 /// So long a definition is remembered that somebody is about to make. By then all nodes have it that can be reached.
 const MAKING: Duration = Duration::from_secs(5);

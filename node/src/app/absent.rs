@@ -20,9 +20,9 @@ use super::directories::{Trouble, Troubles};
 use castor_authn::ldap::LdapAuthenticator;
 use castor_authn::sql::SqlAuthenticator;
 use castor_authn::{Authenticator as _, Identity, Rejection, Verdict};
-use castor_config::lists::are_few;
 use castor_operators::admin::{Actor, Admin, Filter, LIMIT_MAX};
 use castor_services::authentication::Authentication;
+use castor_util::lists::are_few;
 
 /// Longest time before the second look for a missing user.
 const AGAIN_MAX: Duration = Duration::from_secs(30);

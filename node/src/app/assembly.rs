@@ -10,9 +10,9 @@ use super::routers::Routers;
 use super::saml::Sources;
 use super::{AppError, absent, directories, documents, generations, leavers, reloads};
 use castor_cluster::vote_recovery;
-use castor_config::clock;
 use castor_ops::reload::Reloader;
 use castor_preflight::Checked;
+use castor_util::clock;
 
 /// A node that nobody can reach yet.
 #[derive(Debug)]

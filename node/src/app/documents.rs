@@ -17,7 +17,6 @@ use castor_cluster::documents::{
 };
 use castor_cluster::questions::Questions;
 use castor_config::Live;
-use castor_config::clock::{Clock, Rng};
 use castor_config::cluster_settings::{Settings, Shared, Unfit};
 use castor_ops::metrics::Metrics;
 use castor_ops::reload::Reloader;
@@ -28,6 +27,7 @@ use castor_services::stored::StoredDefinition;
 use castor_services::twins::Single;
 use castor_sso::consents::Answers;
 use castor_sso::factors::Record;
+use castor_util::clock::{Clock, Rng};
 use castor_web::Web;
 
 /// Reads the documents on the disk of this node. Those of a disk that cannot be written are served all the same.

@@ -8,9 +8,9 @@ use castor_documents::Id;
 use tokio::time::timeout;
 
 use castor_cluster::documents::{Change, Documents, GENERATIONS, Seen};
-use castor_config::clock::Rng;
 use castor_services::Registry;
 use castor_services::generations::Ends;
+use castor_util::clock::Rng;
 
 /// Longest time until a node writes what it has seen. All nodes see a change at once, so each waits for a random part of it.
 const DELAY_MAX: Duration = Duration::from_secs(3);

@@ -30,7 +30,6 @@ use tokio::task::JoinHandle;
 
 use castor_cluster::questions::Questions;
 use castor_cluster::snapshot::Snapshots;
-use castor_config::clock::{self, Clock, Rng};
 use castor_config::{Http, Listen, Live};
 use castor_ops::audit::Audit;
 use castor_ops::capacity::Recorder;
@@ -43,6 +42,7 @@ use castor_ops::server::{self, Limits, Listener, Options, Running, ServerMetrics
 use castor_sso::mail;
 use castor_sso::sign_in::Sso;
 use castor_sso::slo::Slo;
+use castor_util::clock::{self, Clock, Rng};
 
 use assembly::Assembly;
 use castor_preflight::Checked;

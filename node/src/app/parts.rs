@@ -14,7 +14,6 @@ use castor_cluster::questions::Questions;
 use castor_cluster::snapshot::Snapshots;
 use castor_cluster::tickets::{LimitMetrics, Tickets};
 use castor_config::Live;
-use castor_config::clock::{Clock, Rng};
 use castor_metadata::{Network, Providers};
 use castor_oidc_provider::Oidc;
 use castor_operators::admin::Doctor;
@@ -28,6 +27,7 @@ use castor_preflight::Checked;
 use castor_saml_idp::Saml;
 use castor_sso::slo::{self, Slo, SloMetrics};
 use castor_upstream::Upstreams;
+use castor_util::clock::{Clock, Rng};
 
 /// The parts that several modules share.
 #[derive(Debug)]

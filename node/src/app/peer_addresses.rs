@@ -8,7 +8,8 @@ use std::time::Duration;
 use castor_proto::limits::MEMBERS_MAX;
 use castor_replication::driver::Present;
 
-use castor_config::{Config, files};
+use castor_config::Config;
+use castor_util::files;
 
 /// The first line of the file. One address follows on each further line.
 const FORMAT: &str = "castor-peers-v1";

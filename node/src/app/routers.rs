@@ -11,7 +11,6 @@ use super::AppError;
 use super::parts::Shared;
 use crate::routes;
 use castor_authn::{Chain, Throttle};
-use castor_config::clock::{self, Clock};
 use castor_config::{Config, Listen, Live};
 use castor_operators::account::Account;
 use castor_operators::actuator::{self, Actuator};
@@ -30,6 +29,7 @@ use castor_sso::mail::{self, Mail};
 use castor_sso::sign_in::hand_back::HandBack;
 use castor_sso::sign_in::under_way::UnderWay;
 use castor_sso::sign_in::{self, Sso};
+use castor_util::clock::{self, Clock};
 
 /// The router of each listener.
 #[derive(Debug)]

@@ -13,11 +13,11 @@ use zeroize::Zeroizing;
 use super::parts::Shared;
 use castor_cluster::documents::{Documents, OIDC_KEY, SAML_KEY};
 use castor_cluster::tickets::Tickets;
-use castor_config::clock;
 use castor_oidc_provider::Oidc;
 use castor_ops::metrics::Metrics;
 use castor_saml_idp::Saml;
 use castor_services::Registry;
+use castor_util::clock;
 
 /// How often files are looked at, and what is due to be fetched.
 const PAUSE: Duration = Duration::from_secs(10);

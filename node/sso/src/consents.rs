@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use castor_authn::Identity;
 use castor_authn::spelling::folded;
 use castor_cluster::documents::{CONSENT, Change, ChangeRefusal, Documents, Seen};
-use castor_config::boxed;
+use castor_util::boxed;
 
 /// What a node tells the others that asks people, and remembers what they say.
 pub(crate) const KNOWN_AS: &str = "consent";

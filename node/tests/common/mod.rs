@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_config::Sources;
-use castor_config::clock::{Clock, Rng};
 use castor_node::app::assembly::Assembly;
 use castor_node::app::parts::Base;
 use castor_node::app::routers::open_audit;
@@ -17,6 +16,7 @@ use castor_proto::ids::{Member, NodeName};
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::pki::Authority;
 use castor_replication::driver::{self, Handle, NetEvent, Parts, Present};
+use castor_util::clock::{Clock, Rng};
 use tokio::sync::mpsc;
 
 /// The token of operators.

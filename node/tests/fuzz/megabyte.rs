@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use castor_config::clock::thread_cpu;
 use castor_saml::metadata::{self, Trust};
 use castor_saml::xml::{Limits, read};
 use castor_services::json::TEXT_MAX;
 use castor_services::uploaded;
+use castor_util::clock::thread_cpu;
 use jiff::Timestamp;
 
 use super::targets::within;

@@ -232,7 +232,7 @@ fn a_request_under_way_is_answered_before_the_node_stops() {
     node.signal("TERM");
     node.until("drained", || node.log().contains("\"drained\""));
     // On a busy machine, a sign-in may wait this long for its password check.
-    let drained = castor_config::clock::monotonic();
+    let drained = castor_util::clock::monotonic();
     node.until("some seconds later", || drained.elapsed().as_secs() >= 5);
     slow.write_all(b"1234567").unwrap();
     let mut answer = String::new();

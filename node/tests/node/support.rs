@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use castor_config::clock::monotonic;
+use castor_util::clock::monotonic;
 
 /// Time limit for every step, long enough for a busy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);

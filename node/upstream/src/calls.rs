@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use castor_config::percent::encode;
 use castor_config::upstream::is_protected;
 use castor_ops::outbound::{
     Answer, CallError, Outbound, OutboundRequest, Patience, Posted, Purpose, Reach, Target,
 };
+use castor_util::percent::encode;
 use http::{HeaderMap, HeaderValue, header};
 use jiff::Timestamp;
 use serde_json::{Map, Value};

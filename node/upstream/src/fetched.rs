@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use castor_config::clock::timer_now;
+use castor_util::clock::timer_now;
 use jiff::Timestamp;
 use tokio::time::Instant;
 

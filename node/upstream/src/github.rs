@@ -1,10 +1,10 @@
 //! GitHub, which speaks OAuth 2 without OpenID Connect: its API says who has signed in.
 
-use castor_config::clock;
 use castor_config::upstream;
 use castor_oidc::authorization::add_query;
 use castor_oidc::relying_party::attributes;
 use castor_oidc::token::challenge;
+use castor_util::clock;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;

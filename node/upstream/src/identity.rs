@@ -5,12 +5,12 @@
 
 use castor_authn::{AccountDetails, Admission, Admitted, Chain, Rejection};
 use castor_config::Config;
-use castor_config::boxed;
 use castor_config::upstream::{Account, HANDLER, Protocol, is_mail_claim};
 use castor_proto::ticket::Principal;
 use castor_services::attributes::{self, Attributes};
 use castor_services::authentication::{UnknownCause, is_mark};
 use castor_services::factors::Factor;
+use castor_util::boxed;
 
 use crate::exchange::{Cause, Claims, Failure};
 use crate::provider::Provider;

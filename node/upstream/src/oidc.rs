@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_config::clock;
-use castor_config::percent::encode;
 use castor_config::upstream::{self, ClientAuthentication, is_protected};
 use castor_oidc::authorization::add_query;
 use castor_oidc::jwk::{Jwk, read_set};
 use castor_oidc::jws::{self, ClaimsSet};
 use castor_oidc::relying_party::{ANY_TENANT, Discovered, Error, Expected, GOOGLE, attributes};
 use castor_oidc::token::challenge;
+use castor_util::clock;
+use castor_util::percent::encode;
 use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 

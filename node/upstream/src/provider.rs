@@ -7,11 +7,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use castor_api::upstream::UpstreamState;
-use castor_config::boxed;
-use castor_config::percent::encode;
 use castor_config::source::read_bounded;
 use castor_config::upstream::{Protocol, ReturnBy, Upstream};
 use castor_saml::metadata::IdentityProvider;
+use castor_util::boxed;
+use castor_util::percent::encode;
 use jiff::{SignedDuration, Timestamp};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
@@ -266,7 +266,7 @@ impl Provider {
 
     /// Whether the person has proved who they are since the request began.
     pub fn is_fresh(&self, request: &Request, claims: &Claims) -> bool {
-        let began = castor_config::clock::timestamp(request.began);
+        let began = castor_util::clock::timestamp(request.began);
         // Providers give whole seconds. One that was not asked for a new sign-in gets no benefit of the doubt.
         let skew = if request.force {
             self.skew()

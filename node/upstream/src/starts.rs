@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use castor_config::clock::timer_now;
+use castor_util::clock::timer_now;
 use tokio::time::Instant;
 
 use crate::locked;

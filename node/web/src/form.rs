@@ -10,8 +10,8 @@
 use std::ops::Range;
 
 use axum::body::{Body, HttpBody as _};
-pub use castor_config::percent::encode;
 use castor_proto::text::split_bytes;
+pub use castor_util::percent::encode;
 use http_body_util::BodyExt as _;
 use zeroize::Zeroizing;
 

@@ -7,7 +7,7 @@ use castor_saml::xml::decode;
 use percent_encoding::percent_encode;
 use zeroize::Zeroizing;
 
-use castor_config::percent::RESERVED;
+use castor_util::percent::RESERVED;
 
 /// The text that separates the fields, if this is the content type of such a form.
 fn boundary(content_type: &str) -> Option<&str> {

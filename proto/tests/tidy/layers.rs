@@ -6,10 +6,12 @@ use crate::source::{File, Repository};
 
 /// The crates below `node/`, from the bottom up. Each may name those above it in this list, `castor-proto` and
 /// `castor-replication`.
-const NODE: [&str; 25] = [
+const NODE: [&str; 27] = [
     "castor-url",
+    "castor-util",
     "castor-documents",
     "castor-factors",
+    "castor-ldap-syntax",
     "castor-ldap",
     "castor-signing",
     "castor-saml",
@@ -37,10 +39,18 @@ const NODE: [&str; 25] = [
 const PROTOCOLS: [&str; 3] = ["castor-cas", "castor-oidc-provider", "castor-saml-idp"];
 
 /// What knows no other crate of the house besides the wire format and `SHARED`.
-const PURE: usize = 7;
+const PURE: usize = 9;
 
-/// Keys and URLs are the same for all protocols.
-const SHARED: [&str; 2] = ["castor-signing", "castor-url"];
+/// The crates that those may use.
+const SHARED: [&str; 4] = [
+    "castor-ldap-syntax",
+    "castor-signing",
+    "castor-url",
+    "castor-util",
+];
+
+/// The crates that may use the LDAP client. Every further one makes a change of the client rebuild more of the workspace.
+const LDAP_USERS: [&str; 3] = ["castor-authn", "castor-commands", "castor-node"];
 
 /// The other crates, and the crates of the house that they may name.
 const CRATES: [(&str, &[&str]); 8] = [
@@ -65,13 +75,15 @@ const CRATES: [(&str, &[&str]); 8] = [
             "castor-preflight",
             "castor-proto",
             "castor-replication",
+            "castor-util",
         ],
     ),
     ("castor-proto-fuzz", &["castor-proto"]),
 ];
 
 /// Libraries, and the crates that may name them.
-const OWNED: [(&str, &[&str]); 6] = [
+const OWNED: [(&str, &[&str]); 7] = [
+    ("castor-ldap", &LDAP_USERS),
     ("wincode", &["castor-proto"]),
     ("bincode", &["castor-proto"]),
     ("quinn", &["castor-replication"]),

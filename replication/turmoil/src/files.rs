@@ -5,7 +5,7 @@ use std::path::Path;
 
 use castor_authn::password::{self, Cost};
 use castor_config::Sources;
-use castor_config::clock::Rng;
+use castor_util::clock::Rng;
 use tempfile::TempDir;
 
 use crate::node::{Fault, NODES, PORT, name};

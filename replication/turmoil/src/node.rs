@@ -10,7 +10,6 @@ use castor_authn::costs::NameKey;
 use castor_authn::file::FileAuthenticator;
 use castor_authn::password::HashPool;
 use castor_config as config;
-use castor_config::clock::{Clock as WallClock, Rng};
 use castor_node::app::assembly::Assembly;
 use castor_node::app::parts::Base;
 use castor_node::app::replica;
@@ -21,6 +20,7 @@ use castor_preflight::problem;
 use castor_preflight::{self, Checked};
 use castor_replication::driver::surroundings::Surroundings;
 use castor_replication::driver::{Clock, Handle, LinkMetrics, MemberInfo, Network, assemble};
+use castor_util::clock::{Clock as WallClock, Rng};
 
 use crate::files::Files;
 use crate::{provider, socket, wire};

@@ -1,6 +1,6 @@
 //! The answer of `GET /admin/v1/capacity`. A share is a fraction of the limit: 1 means that it is reached.
 
-use castor_config::clock;
+use castor_util::clock;
 use serde::{Deserialize, Serialize};
 
 /// Whether the cluster has the right size, and why.

@@ -3,7 +3,7 @@
 use super::finding::{Outcome, finding};
 use super::nodes::{abouts, silent};
 use super::{Picture, Settings};
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// A certificate that ends sooner is a finding; the alert has the same. In seconds.
 const SOON: i64 = 14 * 86_400;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use castor_ldap::addresses;
+use castor_util::addresses;
 use deadpool::managed::{self, Metrics, RecycleError, RecycleResult};
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
@@ -23,8 +23,8 @@ use sqlx::{
 use super::errors::{ConnectError, OpenError, database_message};
 use crate::ldap::secret;
 use castor_config as config;
-use castor_config::clock;
 use castor_url::Url;
+use castor_util::clock;
 
 /// Firewalls drop idle connections without telling either side.
 const IDLE_MAX: Duration = Duration::from_secs(60);

@@ -39,9 +39,9 @@ use super::{
     AccountDetails, Authenticator, BoxFuture, Credential, Identity, Rejection, Trace, Verdict,
 };
 use castor_config::Authn;
-use castor_config::clock::Rng;
-use castor_config::files;
-use castor_config::text::{self, NotText};
+use castor_util::clock::Rng;
+use castor_util::files;
+use castor_util::text::{self, NotText};
 use roll::Roll;
 
 pub use roll::Missing;

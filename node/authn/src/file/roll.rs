@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use super::{FILE_MAX, REMOVED_AFTER, Users};
 use crate::spelling::folded;
-use castor_config::clock;
-use castor_config::files::{self, PRIVATE};
-use castor_config::lists::are_few;
+use castor_util::clock;
+use castor_util::files::{self, PRIVATE};
+use castor_util::lists::are_few;
 
 const FIRST_LINE: &str = "castor-people-v1";
 /// What the lines of these people begin with. No name has a tab.
@@ -266,7 +266,7 @@ fn read(place: &Path) -> std::io::Result<Option<Inside>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use castor_config::clock::Rng;
+    use castor_util::clock::Rng;
 
     #[test]
     fn a_sign_in_does_not_wait_for_a_file_that_is_written() {

@@ -28,7 +28,7 @@ use super::{
     Verdict,
 };
 use castor_config as config;
-use castor_config::boxed;
+use castor_util::boxed;
 pub(super) use settings::secret;
 use settings::{account, groups, ids, place, trust};
 
@@ -336,7 +336,7 @@ impl LdapAuthenticator {
     }
 
     fn accepted(&self, person: &Person, notice: Option<Notice>, typed: &str) -> Verdict {
-        let now = castor_config::clock::Clock::system().timestamp();
+        let now = castor_util::clock::Clock::system().timestamp();
         if expiry::must_change(&person.entry, notice, now) {
             return Verdict::Told(Rejection::MustChange);
         }
@@ -536,7 +536,7 @@ impl Authenticator for LdapAuthenticator {
                     return Verdict::Unavailable(self.says(&error));
                 }
             };
-            let now = castor_config::clock::Clock::system().timestamp();
+            let now = castor_util::clock::Clock::system().timestamp();
             if is_disabled(&person.entry) {
                 return Verdict::Rejected(Rejection::Disabled);
             }

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use super::{Keys, Throttle, Throttled, digest, network};
 use castor_config::AuthnThrottle;
-use castor_config::boxed;
 use castor_proto::failures::FailureKey;
+use castor_util::boxed;
 
 /// Takes the place of eight bytes that are zero in every other counter: the first ones of IPv4, the last ones of IPv6.
 const MARK: [u8; 8] = *b"\0client\0";

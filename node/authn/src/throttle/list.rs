@@ -6,11 +6,11 @@
 use std::collections::HashMap;
 use std::net::Ipv6Addr;
 
-use castor_config::boxed;
 use castor_proto::failures::FailureKey;
 use castor_proto::ids::WallMs;
 use castor_replication::driver::RequestError;
 use castor_replication::engine::Tally;
+use castor_util::boxed;
 
 use super::clients::{DEVICES, unmarked};
 use super::names::{is_mask, masked};

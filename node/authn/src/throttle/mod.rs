@@ -33,8 +33,8 @@ use castor_replication::engine::Tally;
 use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
 
 use super::{Authenticator, InForce, spelling};
-use castor_config::boxed;
 use castor_config::{AuthnThrottle, Live};
+use castor_util::boxed;
 use rule::Rule;
 
 pub use list::{Counted, PartlyCleared, Which};

@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 
 use super::{Throttle, digest};
 use crate::spelling::{alike, folded};
-use castor_config::boxed;
-use castor_config::clock::Rng;
+use castor_util::boxed;
+use castor_util::clock::Rng;
 
 /// What a mask begins with.
 const MASK: &str = "masked:";

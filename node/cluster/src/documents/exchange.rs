@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Change, Documents, patience};
-use castor_config::clock::timer_now;
+use castor_util::clock::timer_now;
 
 /// The subject of the questions, and the part of the application that writes the notes.
 pub(super) const ABOUT: &str = "documents";

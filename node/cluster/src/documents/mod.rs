@@ -35,8 +35,8 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 use crate::questions::Questions;
 use castor_api::documents::Shown;
-use castor_config::boxed;
-use castor_config::clock::{self, Rng};
+use castor_util::boxed;
+use castor_util::clock::{self, Rng};
 use exchange::{ABOUT, Question, Reply, batches};
 use name_ids::NAME_IDS;
 use secrets::{DATA_KEY, Vault};

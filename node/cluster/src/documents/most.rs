@@ -3,9 +3,9 @@
 //! In a divided cluster both sides can change a document, and the later version wins. Where that must not be, the author asks
 //! most of some nodes for their version before the change, and gives them the new one. So each change knows the last one.
 
-use castor_config::boxed;
 use castor_documents::Id;
 use castor_proto::ids::NodeName;
+use castor_util::boxed;
 
 use super::exchange::{ABOUT, Question, Reply};
 use super::{ChangeRefusal, Documents, PATIENCE};

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{Change, ChangeRefusal, Documents, Seen};
-use castor_config::boxed;
-use castor_config::clock::Rng;
+use castor_util::boxed;
+use castor_util::clock::Rng;
 
 /// The kind of the documents; the key says whose names they have. An older release refuses it, because its nodes would give
 /// applications other names.

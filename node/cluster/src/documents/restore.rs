@@ -18,9 +18,9 @@ use super::{
     SERVICE, SETTING, Saved, Seen, is_secret,
 };
 use castor_api::backup::{Foreseen, Preview};
-use castor_config::boxed;
 use castor_config::cluster_settings::is_of_one_cluster;
-use castor_config::words::count_of;
+use castor_util::boxed;
+use castor_util::words::count_of;
 
 /// What a restore does.
 #[derive(Clone, Debug, Default)]

@@ -13,7 +13,7 @@ use castor_proto::seal::aead::SealedValue;
 use castor_proto::seal::{ClusterKey, KeyEntry, KeyId, KeyRing, KeyRole, Purpose};
 use zeroize::Zeroizing;
 
-use castor_config::clock::Rng;
+use castor_util::clock::Rng;
 
 /// The kind of the data keys; the key is the public id.
 pub(super) const DATA_KEY: &str = "data-key";

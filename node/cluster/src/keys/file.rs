@@ -10,8 +10,8 @@ use castor_proto::seal::{KeyId, KeyRing};
 use zeroize::Zeroizing;
 
 use super::state::{Fact, State, key_id};
-use castor_config::files::{self, PRIVATE};
 use castor_config::source::read_bounded;
+use castor_util::files::{self, PRIVATE};
 
 const FIRST_LINE: &str = "castor-keys-v1";
 

@@ -29,8 +29,8 @@ use zeroize::Zeroizing;
 
 use crate::documents::Documents;
 use castor_config::Live;
-use castor_config::boxed;
-use castor_config::clock::{Rng, timer_now};
+use castor_util::boxed;
+use castor_util::clock::{Rng, timer_now};
 use state::{Ban, Fact, Held, State};
 
 pub use stored::Stored;
@@ -426,7 +426,7 @@ impl Keeper {
         let ends = id.and_then(|id| self.ends(state, id));
         ends.map_or_else(
             || "another key is current".to_owned(),
-            castor_config::clock::stamp,
+            castor_util::clock::stamp,
         )
     }
 

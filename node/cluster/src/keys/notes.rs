@@ -14,7 +14,7 @@ use castor_proto::seal::{ClusterKey, KeyRing, Purpose};
 use castor_replication::driver::{Notes, of_part};
 
 use super::state::{Fact, State};
-use castor_config::clock::Rng;
+use castor_util::clock::Rng;
 
 /// The part of the application that writes these notes.
 pub(super) const PART: &str = "ring";

@@ -18,8 +18,8 @@ use castor_proto::seal::{KeyId, KeyRing, Purpose};
 use castor_replication::engine::Store;
 use zeroize::Zeroizing;
 
-use castor_config::clock::Rng;
-use castor_config::files::PRIVATE;
+use castor_util::clock::Rng;
+use castor_util::files::PRIVATE;
 
 const FIRST_LINE: &[u8] = b"castor-sessions-v1\n";
 /// A block ends when it has this many bytes or entries.

@@ -25,9 +25,9 @@ use castor_replication::engine::{PeerStatus, Upgrade};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use castor_config::Config;
-use castor_config::clock::{Rng, timer_now};
 use castor_config::types::Snapshot;
 use castor_ops::lifecycle;
+use castor_util::clock::{Rng, timer_now};
 use file::{Head, Reader};
 
 /// The note that stops all nodes: the processes that it is for.

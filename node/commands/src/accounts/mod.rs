@@ -30,13 +30,13 @@ use castor_authn::password::HashPool;
 use castor_authn::spelling::{composed, composed_secret};
 use castor_authn::sql::SqlAuthenticator;
 use castor_authn::{Authenticator, Credential, Notice, Verdict};
-use castor_config::clock::{Clock, Rng};
 use castor_config::{self as config, Config, Live};
 use castor_ops::outbound::{Outbound, OutboundMetrics, Trust, TrustError};
 use castor_services::authentication::is_mark;
 use castor_services::service_url::ServiceUrl;
 use castor_services::trial::{Found, TrialPerson};
 use castor_upstream::rest::RestAuthenticator;
+use castor_util::clock::{Clock, Rng};
 
 /// Tests user accounts.
 #[derive(Debug, Args)]

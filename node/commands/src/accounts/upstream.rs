@@ -17,12 +17,12 @@ use crate::table::harmless;
 use crate::{Done, Failure, print, print_json, say};
 use castor_api::upstream::{TrialAnswer, UpstreamList, UpstreamState, UpstreamTrial};
 use castor_config::Config;
-use castor_config::clock::{Rng, monotonic};
-use castor_config::percent::encode;
-use castor_config::words::hexadecimal;
 use castor_services::authentication::{AuthenticationMut, FactorProof, UpstreamLogin};
 use castor_services::service_url::ServiceUrl;
 use castor_services::upstream::HANDLER;
+use castor_util::clock::{Rng, monotonic};
+use castor_util::percent::encode;
+use castor_util::words::hexadecimal;
 
 /// How long the command waits, in minutes.
 const MINUTES: u64 = 10;

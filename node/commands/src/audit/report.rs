@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 use super::super::table::table;
 use super::interval::moment;
 use super::tally::{NodeLines, Silence, Tally};
-use castor_config::words::count_of;
 use castor_ops::audit::Action;
+use castor_util::words::count_of;
 
 /// Most silent intervals that are listed for one node.
 const SILENCES_TOLD: usize = 5;

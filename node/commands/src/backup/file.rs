@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use castor_authn::password;
-use castor_config::clock::Rng;
+use castor_util::clock::Rng;
 
 const MARK: &str = "castor-backup-v1";
 

@@ -19,10 +19,10 @@ use super::{Done, Failure, password, print, print_json, say, setup};
 use castor_api::backup::{self, Preview};
 use castor_api::documents::Changed;
 use castor_cluster::documents::{is_data_key, unopened};
-use castor_config::clock::{self, Rng};
-use castor_config::files::{self, PRIVATE};
 use castor_config::source::read_bounded;
-use castor_config::words::count_of;
+use castor_util::clock::{self, Rng};
+use castor_util::files::{self, PRIVATE};
+use castor_util::words::count_of;
 use file::Backup;
 
 /// Largest backup that is read.

@@ -27,8 +27,8 @@ use super::client::{Client, NodeArgs, read_answer};
 use super::{Done, Failure, print, print_json};
 use castor_api::doctor::{self, Outcome, Picture};
 use castor_api::status::Status;
-use castor_config::clock::Clock;
 use castor_ops::metrics::{VERSION, revision};
+use castor_util::clock::Clock;
 use codes::CODES;
 use report::Report;
 

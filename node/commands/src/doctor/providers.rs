@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use crate::table::harmless;
 use castor_api::upstream::UpstreamState;
-use castor_config::clock::{stamp, timestamp};
-use castor_config::words::count_of;
+use castor_util::clock::{stamp, timestamp};
+use castor_util::words::count_of;
 
 /// A paragraph with what applies to its protocol.
 pub(super) fn as_text(state: &UpstreamState, now: u64) -> String {

@@ -6,7 +6,7 @@ use super::super::table::harmless;
 use super::providers;
 use castor_api::doctor::{Finding, Outcome};
 use castor_api::upstream::UpstreamState;
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// The page with a section for each code.
 pub(super) const PAGE: &str = "docs/reference/doctor.md";

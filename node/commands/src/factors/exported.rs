@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 
 use crate::table::harmless;
 use castor_authn::spelling::folded;
-use castor_config::text::decode;
-use castor_config::words::hexadecimal;
+use castor_util::text::decode;
+use castor_util::words::hexadecimal;
 
 /// Largest file that is read. One of a whole repository has less than a kilobyte for each device.
 const FILE_MAX: u64 = 64 << 20;
@@ -221,7 +221,7 @@ fn files(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// The devices in a file: one, a list, or those of a store.
 fn devices(path: &Path) -> anyhow::Result<Vec<Value>> {
-    let bytes = castor_config::files::read_whole(path, FILE_MAX)?;
+    let bytes = castor_util::files::read_whole(path, FILE_MAX)?;
     if bytes.starts_with(b"PK") {
         return Err(anyhow!(
             "this is a ZIP file: unpack it, and name the folder"

@@ -11,7 +11,7 @@ use crate::client::{Client, NodeArgs, read_answer};
 use crate::table::harmless;
 use crate::{Done, Failure, print, print_json, say};
 use castor_api::factors::Imported;
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// People in one request.
 const PEOPLE_AT_ONCE: usize = 500;

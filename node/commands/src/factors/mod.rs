@@ -12,7 +12,7 @@ use super::client::{Client, NodeArgs, encode, read_answer};
 use super::table::{self, Column, cell, harmless, moment};
 use super::{Done, Failure, print, print_json, say};
 use castor_api::factors::{DayPass, Doubt, Lent, Pass, People, Person, Reset, Thing, Waits};
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// Manages MFA: shows users' second factors, and helps users who have lost theirs.
 #[derive(Debug, Args)]

@@ -10,7 +10,7 @@ use crate::client::{Client, NodeArgs, Older, encode, read_answer};
 use crate::table::harmless;
 use crate::{Done, print, print_json, say};
 use castor_api::factors::{self, Cleaned, Owned, Owner, Rebound};
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// People in one request.
 const AT_ONCE: usize = 50;

@@ -31,8 +31,8 @@ use clap::Args;
 
 use super::table::harmless;
 use super::{Done, Failure, print, print_json, say};
-use castor_config::files;
-use castor_config::text::{NotText, decode};
+use castor_util::files;
+use castor_util::text::{NotText, decode};
 use properties::{Looks, Property};
 use report::{as_json, as_text, open_decisions};
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use castor_config::text::{NotText, decode};
+use castor_util::text::{NotText, decode};
 
 /// How deeply placeholders may be nested.
 const DEPTH_MAX: usize = 8;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::super::table::{harmless, table};
 use super::judge::{Import, Outcome, Verdict};
 use super::rules;
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// Longest name and note shown in the table, in characters.
 const NAME_SHOWN: usize = 120;

@@ -1,9 +1,9 @@
 //! Flattens configuration in YAML to the names of a properties file, as Spring does.
 
 use super::properties::Property;
-use castor_config::text::look_alike;
 use castor_services::json::{JsonError, Node, Value};
 use castor_services::yaml::documents;
+use castor_util::text::look_alike;
 
 /// Every value in `text`, in the order of the file, with the name that Spring gives it.
 ///

@@ -13,10 +13,10 @@ use crate::table::harmless;
 use crate::{Done, Failure, print, print_json, say};
 use castor_api::documents::Change;
 use castor_api::oidc::{MissingClaims, OidcAddresses, OidcClient, OidcProvider};
-use castor_config::clock::{Clock, Rng};
 use castor_services::connect::applications::{APPLICATIONS, Application};
 use castor_services::connect::{self, SCOPES};
 use castor_services::stored::StoredDefinition;
+use castor_util::clock::{Clock, Rng};
 
 #[derive(Debug, Args)]
 pub(super) struct AddArgs {

@@ -16,10 +16,10 @@ use crate::table::harmless;
 use crate::{Done, print, print_json, say};
 use castor_api::documents::{Change, Changed};
 use castor_api::saml::Report;
-use castor_config::clock::Clock;
 use castor_services::definition::whole;
 use castor_services::json::{self as source, TEXT_MAX};
 use castor_services::uploaded;
+use castor_util::clock::Clock;
 
 #[derive(Debug, Args)]
 pub(super) struct AddArgs {

@@ -16,11 +16,12 @@ use crate::documents::{self, SERVICES, Sent};
 use crate::table::harmless;
 use crate::{Done, print, print_json, say};
 use castor_api::documents::{Change, Changed};
-use castor_config::clock::{Clock, Rng};
+use castor_config::pem;
 use castor_config::source::read_bounded;
-use castor_config::{pem, text};
 use castor_services::definition::{FEDERATION_POLICY, whole};
 use castor_services::{json as source, uploaded};
+use castor_util::clock::{Clock, Rng};
+use castor_util::text;
 
 /// Behind all other definitions. Those from Apereo CAS often have orders of several thousands.
 const ORDER: i64 = 2_000_000_000;

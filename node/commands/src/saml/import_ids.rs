@@ -18,7 +18,7 @@ use castor_api::saml::Imported;
 use castor_authn::spelling::folded;
 use castor_cluster::documents::name_ids::{KnownName, Wish, place};
 use castor_config::source::read_up_to;
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// Largest file that is read: about a million rows.
 const FILE_MAX: u64 = 256 << 20;

@@ -9,7 +9,7 @@ use crate::table::harmless;
 use castor_api::accounts::Unknown;
 use castor_authn::spelling::folded;
 use castor_cluster::documents::name_ids::KnownName;
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// So many people are looked up: enough to notice names of another form, and few enough for a directory.
 const LOOKED_UP_MAX: usize = 200;

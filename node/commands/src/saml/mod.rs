@@ -20,7 +20,7 @@ use super::client::{Client, NodeArgs, read_answer};
 use super::table::{self, Column, cell, harmless};
 use super::{Done, Failure, print, print_json, say};
 use castor_api::saml::{Application, Changed, Key, KeyState, Report};
-use castor_config::clock::Clock;
+use castor_util::clock::Clock;
 
 /// Manages the SAML IdP: its SPs, its metadata, and its signing keys on all nodes.
 #[derive(Debug, Args)]

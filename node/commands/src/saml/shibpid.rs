@@ -158,7 +158,7 @@ pub(super) fn is_damaged(id: &str) -> bool {
     is_error
         || is_rounded
         || id.starts_with(['=', '\'', '"'])
-        || castor_config::text::find_invisible(id).is_some()
+        || castor_util::text::find_invisible(id).is_some()
 }
 
 #[cfg(test)]

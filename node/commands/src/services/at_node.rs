@@ -15,12 +15,12 @@ use crate::table::harmless;
 use crate::{Failure, say};
 use castor_api::documents::Documents;
 use castor_api::saml::SamlTrial;
-use castor_config::words::count_of;
 use castor_config::{Config, Live, Loaded as LoadedConfig, Settings, Shared};
 use castor_services::before::Missing;
 use castor_services::copies::{COPIES, load_in_force};
 use castor_services::file::Loaded;
 use castor_services::stored::StoredDefinition;
+use castor_util::words::count_of;
 
 /// How long the node may take; then its files are enough.
 const PATIENCE: Duration = Duration::from_secs(10);

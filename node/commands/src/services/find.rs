@@ -16,13 +16,13 @@ use crate::table::{harmless, table};
 use crate::{Done, Failure, print, print_json, say};
 use castor_api::saml::SamlTrial;
 use castor_authn::file::FileAuthenticator;
-use castor_config::clock::Clock;
 use castor_config::{self as config, Config};
 use castor_services::RegisteredService;
 use castor_services::oidc::names;
 use castor_services::registry::Snapshot;
 use castor_services::service_url::ServiceUrl;
 use castor_services::trial::{self, Found, TrialAddress, TrialPerson};
+use castor_util::clock::Clock;
 
 #[derive(Debug, Args)]
 pub(super) struct FindArgs {
@@ -315,7 +315,7 @@ mod tests {
         let hash = castor_authn::password::hash(
             "x",
             castor_authn::password::DEFAULT_COST,
-            &castor_config::clock::Rng::seeded(1),
+            &castor_util::clock::Rng::seeded(1),
         );
         let users = format!(
             "[[user]]\nname = \"lee\"\npassword = \"{}\"\nattributes = {{ role = \"staff\", mail = \"l@x\" }}\n",

@@ -1,8 +1,8 @@
 //! Says which SAML applications cannot be served, because the metadata that their definition names is not there.
 
-use castor_config::clock::Clock;
 use castor_services::RegisteredService;
 use castor_services::saml::MetadataSource;
+use castor_util::clock::Clock;
 
 /// What is wrong with the metadata of a definition. Nothing, if only a server could tell.
 pub(crate) fn problem(service: &RegisteredService) -> Option<String> {

@@ -16,10 +16,10 @@ use super::source::SourceArgs;
 use super::table::{harmless, table};
 use super::{Done, Failure, print, print_json};
 use castor_config as config;
-use castor_config::words::count_of;
 use castor_services::RegisteredService;
 use castor_services::definition::{Finding, Outline, Protocol, Standing};
 use castor_services::file::{self, Examination, Examined, LoadError};
+use castor_util::words::count_of;
 
 /// Longest pattern shown in a table, in characters.
 const PATTERN_SHOWN: usize = 60;

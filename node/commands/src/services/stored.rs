@@ -16,11 +16,11 @@ use crate::table::{harmless, table};
 use crate::{Done, Failure, print, print_json, say};
 use castor_api::documents::{Change, Shown};
 use castor_cluster::documents::SERVICE;
-use castor_config::files;
-use castor_config::words::count_of;
 use castor_services::definition::{Outline, whole};
 use castor_services::file::{self, Examined};
 use castor_services::json as source;
+use castor_util::files;
+use castor_util::words::count_of;
 
 #[derive(Debug, Args)]
 pub(super) struct PutArgs {
@@ -134,7 +134,7 @@ pub(super) fn put(args: &PutArgs) -> Done {
 fn one(path: &Path) -> anyhow::Result<(i64, String)> {
     if path == Path::new("-") {
         let bytes = files::read_stream(std::io::stdin().lock(), source::TEXT_MAX as u64);
-        let text = castor_config::text::decode(&bytes.context("standard input")?)
+        let text = castor_util::text::decode(&bytes.context("standard input")?)
             .context("standard input")?;
         let parsed = source::parse(&text).map_err(|error| anyhow!("standard input: {error}"))?;
         let id = Outline::of(&parsed)

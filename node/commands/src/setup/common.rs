@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use toml_edit::{DocumentMut, Item, Table, Value};
 
 use super::make_folder;
-use castor_config::files::{self, PRIVATE};
 use castor_config::{self as config, Config, Sources};
 use castor_services::file::definitions;
+use castor_util::files::{self, PRIVATE};
 
 /// The settings that all nodes get beyond the plan, in the folder of a setup.
 pub(super) const SETTINGS: &str = "common.toml";

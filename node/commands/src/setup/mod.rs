@@ -25,8 +25,8 @@ use super::{Done, Failure, password, print, print_json};
 use castor_api::keys::Ring;
 use castor_api::missing::Everywhere;
 use castor_config as config;
-use castor_config::clock::{Clock, Rng};
-use castor_config::files;
+use castor_util::clock::{Clock, Rng};
+use castor_util::files;
 use common::Common;
 use plan::Plan;
 use write::{Folder, Written};
@@ -130,7 +130,8 @@ fn given(from: &Path) -> anyhow::Result<Common> {
         false => files::read_whole(from, bytes_max),
     };
     let bytes = Zeroizing::new(bytes.with_context(|| format!("cannot read {shown}"))?);
-    let text = Zeroizing::new(config::text::decode(&bytes).with_context(|| shown.to_string())?);
+    let text =
+        Zeroizing::new(castor_util::text::decode(&bytes).with_context(|| shown.to_string())?);
     serde_json::from_str(&text)
         .with_context(|| format!("{shown}: not the output of `castor setup export`"))
 }

@@ -13,9 +13,9 @@ use castor_replication::driver::pki::{Authority, Pem, PkiError};
 use rustls_pki_types::{CertificateDer, ServerName};
 use zeroize::Zeroizing;
 
-use castor_config::clock::Rng;
-use castor_config::files::{self, PRIVATE, PUBLIC};
 use castor_config::pem;
+use castor_util::clock::Rng;
+use castor_util::files::{self, PRIVATE, PUBLIC};
 
 /// Days that an authority is valid.
 pub const AUTHORITY_DAYS: u64 = 3_650;

@@ -21,10 +21,10 @@ use super::secrets::{self, AUTHORITY_DAYS, BROWSER_DAYS, Identity, NODE_DAYS, Te
 use super::texts::{self, NginxText, NodeText, REQUEST_ID_HEADER};
 use super::{make_folder, random_password};
 use castor_authn::password;
-use castor_config::clock::Rng;
-use castor_config::files::{self, PRIVATE, PUBLIC};
 use castor_services::file::{LAST, ServiceFolder, definitions};
 use castor_url::Url;
+use castor_util::clock::Rng;
+use castor_util::files::{self, PRIVATE, PUBLIC};
 
 /// The file that names the application for which a definition was made. It is empty in the folder of a cluster that comes from a
 /// backup, and so has its own definitions.

@@ -6,12 +6,12 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
-use castor_config::clock::Clock;
-use castor_config::files::{self, PRIVATE, PUBLIC};
 use castor_config::{DEFAULT_FILE, JOIN_CA, JOIN_KEYRING, TOKEN_FILE_VARIABLE, host_node_name};
 use castor_proto::ids::NodeName;
 use castor_proto::seal::KeyRing;
 use castor_replication::driver::tls::{IdentityPem, NodeIdentity};
+use castor_util::clock::Clock;
+use castor_util::files::{self, PRIVATE, PUBLIC};
 use clap::Args;
 use serde_json::json;
 use toml_edit::{Array, DocumentMut, Item, value};

@@ -13,8 +13,6 @@ use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
-use castor_config::clock::{Clock, Rng};
-use castor_config::files::{self, PRIVATE, PUBLIC};
 use castor_config::source::read_bounded;
 use castor_config::types::HostPort;
 use castor_config::value::Value as _;
@@ -22,6 +20,8 @@ use castor_config::{JOIN_CA, JOIN_KEYRING};
 use castor_proto::ids::NodeName;
 use castor_proto::seal::{KeyRing, KeyRole};
 use castor_replication::driver::pki::Authority;
+use castor_util::clock::{Clock, Rng};
+use castor_util::files::{self, PRIVATE, PUBLIC};
 use clap::{Args, Subcommand};
 use zeroize::Zeroizing;
 
@@ -306,7 +306,7 @@ fn read(file: &Path) -> Result<Token, Failure> {
         files::read_stream(std::io::stdin().lock(), TOKEN_BYTES_MAX)
             .context("cannot read the token")?
     };
-    let text = castor_config::text::decode(&Zeroizing::new(bytes)).unwrap_or_default();
+    let text = castor_util::text::decode(&Zeroizing::new(bytes)).unwrap_or_default();
     Token::parse(&Zeroizing::new(text)).map_err(|error| Failure::Usage(error.to_string()))
 }
 

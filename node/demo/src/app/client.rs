@@ -10,8 +10,8 @@ use serde::Deserialize;
 use super::super::nginx::UPSTREAM_HEADER;
 use super::Setup;
 use super::sessions::SignedInPerson;
-use castor_config::clock;
-use castor_config::percent::encode;
+use castor_util::clock;
+use castor_util::percent::encode;
 
 /// The balancer may ask three nodes for 3 s each.
 const VALIDATION_TIME: Duration = Duration::from_secs(12);

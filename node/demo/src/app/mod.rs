@@ -28,14 +28,14 @@ use serde::Deserialize;
 
 use super::fetch::Fetch;
 use castor_config::Listen;
-use castor_config::clock::{Clock, Rng};
 use castor_ops::server::{self, Limits, Options, Running, ServerMetrics};
+use castor_util::clock::{Clock, Rng};
 use client::SignInFailure;
 use pages::Pages;
 use saml::Partner;
 use sessions::{Sessions, SignedInPerson};
 
-pub(super) use castor_config::percent::encode;
+pub(super) use castor_util::percent::encode;
 pub(super) use saml::{credential, metadata};
 pub(super) use tags::learn as learn_tags;
 

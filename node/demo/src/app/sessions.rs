@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use http::{HeaderMap, HeaderValue, header};
 use serde::Serialize;
 
-use castor_config::clock::Rng;
+use castor_util::clock::Rng;
 
 /// Most sessions of one application.
 const SESSIONS_MAX: usize = 1_000;

@@ -11,7 +11,7 @@ use http::header;
 use super::super::fetch::Fetch;
 use super::super::login::Person;
 use super::client::issuer_tag;
-use castor_config::percent::encode;
+use castor_util::percent::encode;
 
 /// Names of the nodes by tag; `nodes` are names and addresses, `service` is asked tickets for.
 ///

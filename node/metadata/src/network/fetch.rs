@@ -11,8 +11,8 @@ use crate::attempts::{Failure, Outcome};
 use crate::copy::{Contents, Copy};
 use crate::feed::{Feed, after_requests};
 use castor_cluster::documents::{Change, Documents};
-use castor_config::clock;
 use castor_ops::outbound::Answer;
+use castor_util::clock;
 
 /// Most applications that are kept of one server: more than any federation has.
 pub(super) const COPIES_MAX: usize = 10_000;

@@ -21,11 +21,11 @@ use super::feed::Feed;
 use super::{Application, Inner, Lane, Providers, definitions};
 use castor_cluster::documents::Documents;
 use castor_cluster::questions::Questions;
-use castor_config::boxed;
-use castor_config::clock;
 use castor_ops::outbound::Outbound;
 use castor_services::Registry;
 use castor_services::saml::{MetadataSource, SamlTerms};
+use castor_util::boxed;
+use castor_util::clock;
 use fetch::{Fetch, later};
 
 /// Most URLs that are followed at the same time.

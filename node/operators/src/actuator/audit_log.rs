@@ -135,7 +135,7 @@ impl Filter {
     fn of(search: &Search, now_ms: u64) -> Result<Self, String> {
         let since = match given(search.interval.as_ref()) {
             None => None,
-            Some(text) => Some(begin(text, castor_config::clock::timestamp(now_ms))?),
+            Some(text) => Some(begin(text, castor_util::clock::timestamp(now_ms))?),
         };
         let fields = [
             ("actionPerformed", "action", &search.action_performed),

@@ -43,11 +43,11 @@ use axum::routing::{get, post};
 use castor_replication::driver::Handle;
 
 use crate::admin::{Access, Admin, authorise};
-use castor_config::clock;
 use castor_ops::health::{Health, exposition};
 use castor_ops::logging::Logging;
 use castor_ops::metrics::Metrics;
 use castor_sso::sign_in::Sso;
+use castor_util::clock;
 
 /// What the endpoints work with.
 #[derive(Clone, Debug)]

@@ -21,13 +21,13 @@ use castor_authn::{Credential, Decision};
 use castor_cas::outcome::{AuthenticationFacts, Outcome, Success};
 use castor_cas::response::json::{self, Single};
 use castor_cas::response::{plain, xml};
-use castor_config::clock;
 use castor_ops::audit::{Action, Reason};
 use castor_services::RegisteredService;
 use castor_services::access::{Access, Asking};
 use castor_services::release::Released;
 use castor_services::service_url::ServiceUrl;
 use castor_sso::gate;
+use castor_util::clock;
 
 /// The person and the application. Contains a password: do not print it.
 #[derive(Deserialize)]

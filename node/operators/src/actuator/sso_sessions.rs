@@ -17,10 +17,10 @@ use serde_json::{Map, Value, json};
 use super::Actuator;
 use super::input::{ParsedQuery, Slice, bad, given};
 use crate::admin::{Actor, Ended, Filter, LIMIT_MAX, Pick, Session, failed, handle_of, refusal};
-use castor_config::clock;
 use castor_ops::audit::masked;
 use castor_services::authentication::{Authentication, is_hidden};
 use castor_services::upstream;
+use castor_util::clock;
 
 /// Shown in place of attribute values.
 const HIDDEN: &str = "*****";

@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use super::Actuator;
 use super::input::{ParsedQuery, Slice, bad, given};
 use crate::admin::{Actor, by_handle, handle_of, refusal};
-use castor_config::clock;
 use castor_ops::audit::Action;
+use castor_util::clock;
 
 /// Selects tickets.
 #[derive(Debug, Deserialize)]

@@ -17,13 +17,13 @@ use castor_api::factors::{
     DayPass, Doubt, Imported, Pass, People, Person, Removed, Reset as Answer, Thing, Waits,
 };
 use castor_cluster::documents::ChangeRefusal;
-use castor_config::clock;
 use castor_ops::audit::Action;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds::{self, key::work_here};
 use castor_sso::factors::operators::{LeftOut, Newcomer, Reset};
 use castor_sso::factors::{Factors, Record, Unreadable};
 use castor_sso::mail::{Notice, What};
+use castor_util::clock;
 use castor_web::paths::ACCOUNT;
 
 /// Most bytes of factors in one request.

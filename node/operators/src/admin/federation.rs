@@ -18,12 +18,13 @@ use tokio::task::{JoinSet, spawn_blocking};
 use super::Admin;
 use super::api::refusal;
 use castor_api::federation::{Copies, CopyQuery, FederationCopy, OwnMetadata};
-use castor_config::{clock, pem};
+use castor_config::pem;
 use castor_metadata::query_url;
 use castor_ops::outbound::{Outbound, OutboundRequest, Patience, Purpose, Reach, Target};
 use castor_saml_idp::Saml;
 use castor_services::RegisteredService;
 use castor_services::saml::MetadataSource;
+use castor_util::clock;
 
 /// Stands for the entity id in the URL of an MDQ server.
 const ENTITY_ID: &str = "{0}";

@@ -20,13 +20,13 @@ use castor_authn::Admission;
 use castor_authn::spelling::folded;
 use castor_cluster::documents::ChangeRefusal;
 use castor_config::Operator;
-use castor_config::clock;
 use castor_ops::audit::Action;
 use castor_services::roles::Roles;
 use castor_services::rules::Truth;
 use castor_sso::factors::day_pass::Lent;
 use castor_sso::gate::to_principal;
 use castor_sso::mail::{Notice, What};
+use castor_util::clock;
 
 /// Who gets a pass.
 #[derive(Debug, Deserialize)]

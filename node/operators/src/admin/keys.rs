@@ -16,8 +16,8 @@ use castor_api::keys::{Changed, Key, Keys, Ring};
 use castor_api::members::Judged;
 use castor_cluster::keys::KeyChangeError;
 use castor_cluster::keys::state::key_id;
-use castor_config::clock;
 use castor_ops::audit::Action;
+use castor_util::clock;
 
 /// Selects a key.
 #[derive(Debug, Deserialize)]

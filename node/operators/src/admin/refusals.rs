@@ -25,9 +25,9 @@ use castor_authn::Admission;
 use castor_authn::spelling::folded;
 use castor_authn::throttle::is_mask;
 use castor_cluster::questions::Questions;
-use castor_config::clock;
 use castor_ops::audit::{Action, Reason, RecentRefusal};
 use castor_services::connect;
+use castor_util::clock;
 
 /// Refusals in one answer: the default, then the maximum.
 const LIMIT_DEFAULT: usize = 100;

@@ -17,7 +17,6 @@ use super::*;
 use castor_authn::Authenticator;
 use castor_cluster::keys::Stored;
 use castor_cluster::tickets::Tickets;
-use castor_config::clock::{Clock, Rng};
 use castor_config::value::{Secret, Value as _};
 use castor_config::{self as config, Config, Live};
 use castor_ops::audit::{self, NodeAddress};
@@ -25,6 +24,7 @@ use castor_ops::outbound::{Outbound, OutboundMetrics, Trust};
 use castor_ops::server::{Peer, PeerAddress};
 use castor_ops::testing::{self, Node};
 use castor_sso::slo::{self, Slo};
+use castor_util::clock::{Clock, Rng};
 
 const TOKEN: &str = "0123456789abcdef-token";
 

@@ -14,11 +14,11 @@ use super::{Admin, Hindrance};
 use castor_api::factors::{Doubt, Imported};
 use castor_api::tokens::{Changed, ListedToken, NewToken, Tokens};
 use castor_cluster::documents::ChangeRefusal;
-use castor_config::clock;
 use castor_ops::audit::Action;
 use castor_services::factors::Factor;
 use castor_sso::factors::tokens::{Listed, NotGiven, NotTaken};
 use castor_sso::mail::{Notice, What};
+use castor_util::clock;
 
 /// Tokens of a maker.
 #[derive(Deserialize)]

@@ -15,11 +15,11 @@ use super::Admin;
 use super::access::Actor;
 use castor_api::doctor::{NodeUpstreams, UnfitDefinition, Upstreams};
 use castor_api::upstream::{TrialAnswer, UpstreamList, UpstreamState, UpstreamTrial};
-use castor_config::clock;
 use castor_config::upstream::Account;
 use castor_ops::audit::Action;
 use castor_services::{RegisteredService, trial};
 use castor_sso::sign_in::Sso;
+use castor_util::clock;
 
 /// The subjects of the questions of one node to the others.
 const STATES: &str = "upstreams";

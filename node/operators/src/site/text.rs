@@ -3,7 +3,7 @@
 use minijinja::value::{Kwargs, Value};
 use minijinja::{Environment, Error, ErrorKind, State};
 
-use castor_config::clock;
+use castor_util::clock;
 use castor_web::form;
 use castor_web::templates::escaped;
 

@@ -25,7 +25,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
-use castor_config::clock::Clock;
+use castor_util::clock::Clock;
 use line::Fixed;
 use recent::Recent;
 use sink::{Home, Sink};

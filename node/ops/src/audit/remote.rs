@@ -14,7 +14,7 @@ use prometheus::IntGauge;
 use serde_json::Value;
 
 use super::link::{Link, Peer, SILENCE};
-use castor_config::clock::monotonic;
+use castor_util::clock::monotonic;
 
 /// An event sent this long before the collector closed the connection was read and stored: a program that ends with unread
 /// data resets the connection instead.

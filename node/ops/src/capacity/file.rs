@@ -10,8 +10,8 @@ use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use castor_api::capacity::Hour;
-use castor_config::files::{self, PRIVATE};
-use castor_config::words::hexadecimal;
+use castor_util::files::{self, PRIVATE};
+use castor_util::words::hexadecimal;
 
 const FORMAT: &str = "castor-peaks";
 const VERSION: u32 = 1;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use castor_api::capacity::{Limit, Machine};
-use castor_config::files;
+use castor_util::files;
 
 /// Largest system file that is read, in bytes.
 const FILE_MAX: u64 = 64 * 1024;

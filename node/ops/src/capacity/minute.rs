@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_rate_is_that_of_a_whole_minute() {
-        let start = castor_config::clock::monotonic();
+        let start = castor_util::clock::monotonic();
         let mut minute = Minute::default();
         for (second, count, tickets, processor) in [
             (0, 500.0, 0, 0),
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn the_rate_of_the_cluster_is_about_the_same_while_a_node_is_away_and_never_less() {
-        let start = castor_config::clock::monotonic();
+        let start = castor_util::clock::monotonic();
         // The burst comes right after the node is back.
         for (burst, own, cluster) in [(600.0, 1_800, 3_900), (6_600.0, 3_700, 9_600)] {
             let (mut minute, mut peak, mut tickets) = (Minute::default(), Hour::default(), 0.0);

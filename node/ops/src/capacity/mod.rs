@@ -11,10 +11,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use castor_api::capacity::{Advice, History, Hour};
-use castor_config::{Live, clock};
+use castor_config::Live;
 use castor_proto::message::Phase;
 use castor_proto::ticket::TicketKind;
 use castor_replication::driver::{Handle, Readiness, state_of};
+use castor_util::clock;
 use prometheus::{Counter, GaugeVec, IntGauge, Opts, Registry};
 use tokio::time::MissedTickBehavior;
 

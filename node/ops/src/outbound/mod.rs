@@ -35,8 +35,8 @@ use hyper_util::rt::TokioIo;
 
 use crate::metrics::VERSION;
 use castor_config::Live;
-use castor_config::boxed;
-use castor_config::clock;
+use castor_util::boxed;
+use castor_util::clock;
 
 pub use error::CallError;
 pub use metrics::OutboundMetrics;

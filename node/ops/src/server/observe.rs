@@ -14,7 +14,7 @@ use axum::response::Response;
 use http::{Method, StatusCode};
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, Opts, Registry};
 
-use castor_config::clock;
+use castor_util::clock;
 
 /// Upper bounds in seconds. A validation takes far less than a millisecond, a sign-in tens of milliseconds.
 const BUCKETS: [f64; 15] = [

@@ -19,7 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::*;
 use castor_config::Listen;
-use castor_config::clock;
+use castor_util::clock;
 
 const LIMITS: Limits = Limits {
     connections: 100,

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use castor_config::clock;
+use castor_util::clock;
 
 /// The time limits of a connection.
 #[derive(Clone, Copy, Debug)]

@@ -8,9 +8,9 @@ pub mod applications;
 use std::net::IpAddr;
 
 use castor_api::oidc::OidcClient;
-use castor_config::clock::Rng;
 use castor_oidc::redirect_uri::{self, Error};
 use castor_url::Url;
+use castor_util::clock::Rng;
 use serde_json::{Value as Json, json};
 
 use super::address::{SPECIAL, literal};

@@ -42,8 +42,8 @@ use super::proxy::ProxyPolicy;
 use super::release::{AttributeRelease, Choice, Provider, Released, UsernameProvider};
 use super::rules::{Condition, Truth};
 use super::saml::SamlTerms;
-use castor_config::text::look_alike;
 use castor_config::types::SignInProtocol;
+use castor_util::text::look_alike;
 use reader::{Fields, Unknown};
 
 pub use document::{Outline, hide_secrets, whole};

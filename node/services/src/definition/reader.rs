@@ -233,7 +233,7 @@ impl<'n, 'r> Fields<'n, 'r> {
     /// The member `salt`. It is used as written, because identifiers may already depend on every character.
     pub(super) fn salt(&mut self) -> String {
         let salt = self.required_text("salt", 1024).unwrap_or_default();
-        if let Some(hidden) = castor_config::text::find_invisible(&salt) {
+        if let Some(hidden) = castor_util::text::find_invisible(&salt) {
             let says = format!(
                 "contains the space or invisible character U+{:04X}, and identifiers depend on \
                  it; remove it unless services already know users by these identifiers",

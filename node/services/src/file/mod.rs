@@ -24,8 +24,8 @@ use super::registry::{Registry, Snapshot};
 use super::stored::{Stored, StoredDefinition};
 use super::yaml;
 pub(crate) use cache::Cache;
-use castor_config::{files, text};
 use castor_oidc::jwk;
+use castor_util::{files, text};
 
 /// Most definitions in a folder.
 pub const FILES_MAX: usize = 10_000;

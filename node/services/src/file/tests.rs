@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::copies::load_in_force;
-use castor_config::lists::AT_ONCE;
+use castor_util::lists::AT_ONCE;
 
 fn write(folder: &Path, name: &str, id: i64) {
     let text = format!(

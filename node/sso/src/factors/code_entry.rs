@@ -6,9 +6,9 @@ use super::kinds::Judged;
 use super::metrics::{DAY_PASS, PASS, RECOVERY};
 use super::{Factors, Record, Shown, without_quorum};
 use castor_cluster::tickets::Deciders;
-use castor_config::boxed;
 use castor_ops::audit::Action;
 use castor_services::factors::Factor;
+use castor_util::boxed;
 
 impl Factors {
     /// Judges a code from an app, or a recovery code. `attempt` is the id of the sign-in: the same request, sent again,

@@ -16,8 +16,8 @@ use super::record::{WISH_MS, Wish};
 use super::{Factors, Record, Shown, kinds, place};
 use castor_authn::spelling::folded;
 use castor_cluster::documents::ChangeRefusal;
-use castor_config::boxed;
 use castor_services::factors::Factor;
+use castor_util::boxed;
 
 /// How long it works, in milliseconds: the longest shift, with the way home.
 pub const DAY_MS: u64 = 12 * 3_600_000;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::record::{RUNS_MAX, Record};
 use super::{CASTOR, Factors, place};
 use castor_cluster::documents::ChangeRefusal;
-use castor_config::boxed;
+use castor_util::boxed;
 
 /// After so many wrong codes in a row, codes are off until the person shows another factor or the help desk resets them.
 const WRONG_MAX: u32 = 100;

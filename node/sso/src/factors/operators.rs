@@ -9,7 +9,7 @@ use super::record::{PASS_MS, Pass, Wish};
 use super::{Factors, Record, Unreadable, place};
 use castor_authn::spelling::folded;
 use castor_cluster::documents::{Change, ChangeRefusal, SECOND_FACTOR, Seen};
-use castor_config::boxed;
+use castor_util::boxed;
 
 /// What became of a reset.
 #[derive(Debug)]

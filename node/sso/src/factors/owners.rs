@@ -28,8 +28,8 @@ use super::{CASTOR, Factors, Record, Unreadable, place};
 use castor_authn::spelling::folded;
 use castor_authn::{Chain, Identity};
 use castor_cluster::documents::{ChangeRefusal, SECOND_FACTOR};
-use castor_config::boxed;
-use castor_config::clock;
+use castor_util::boxed;
+use castor_util::clock;
 
 /// How many owners are looked up to find out whether a directory has new ids for everybody.
 const SAMPLE: usize = 12;

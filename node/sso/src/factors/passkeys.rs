@@ -13,7 +13,7 @@ use super::kinds::key::bytes;
 use super::metrics::PASSKEY;
 use super::{Factors, Record, Shown, Unreadable, place};
 use castor_cluster::documents::{ChangeRefusal, Documents, SECOND_FACTOR};
-use castor_config::boxed;
+use castor_util::boxed;
 
 /// The last use of a key is stored at most once in so many milliseconds, so that not every sign-in is written to all disks.
 const USE_MS: u64 = 24 * 3_600_000;

@@ -21,10 +21,10 @@ use super::{CASTOR, Factors, Pass, Record, Shown, Unreadable};
 use castor_authn::spelling::folded;
 use castor_cluster::documents::{Change, ChangeRefusal, SECOND_FACTOR, Seen};
 use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
-use castor_config::boxed;
-use castor_config::clock;
-use castor_config::words::hexadecimal;
 use castor_services::factors::Factor;
+use castor_util::boxed;
+use castor_util::clock;
+use castor_util::words::hexadecimal;
 
 /// How nodes tell the others that they know tokens, and passes for a day.
 pub(crate) const KNOWN_AS: &str = "hardware-tokens";

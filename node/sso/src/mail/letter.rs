@@ -10,9 +10,9 @@ use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::{Address, Message};
 
 use super::{NotSent, Notice, value};
-use castor_config::clock;
 use castor_config::{self as config, Config};
 use castor_services::factors::Factor;
+use castor_util::clock;
 use castor_web::language::{LanguageWishes, Tag};
 use castor_web::pages::Mail;
 use castor_web::{Look, agent};

@@ -25,9 +25,9 @@ use tokio::time::Instant;
 use castor_authn::Chain;
 use castor_cluster::tickets::Tickets;
 use castor_config::Live;
-use castor_config::boxed;
-use castor_config::clock::{self, Rng};
 use castor_ops::audit::{Action, Audit, Event};
+use castor_util::boxed;
+use castor_util::clock::{self, Rng};
 use castor_web::Web;
 use castor_web::language::Tag;
 

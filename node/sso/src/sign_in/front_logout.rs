@@ -18,7 +18,7 @@ use super::logout::Outcome;
 use super::request::{RequestContext, set_cookie};
 use crate::slo::FrontNotice;
 use castor_cluster::tickets::TicketError;
-use castor_config::boxed;
+use castor_util::boxed;
 use castor_web::cookies;
 use castor_web::pages::{ErrorKind, ProviderSession};
 use castor_web::paths::SAML_REDIRECT_SLO;

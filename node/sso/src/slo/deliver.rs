@@ -15,9 +15,9 @@ use super::message::Message;
 use super::recipients::{Notice, Plan, Unwritten};
 use super::untold::{self, Untold};
 use super::{Carrier, FrontNotice, SessionEnd, Shared};
-use castor_config::clock;
 use castor_ops::audit::{Action, Event, masked};
 use castor_ops::outbound::{CallError, OutboundRequest, Posted, Purpose, Target};
+use castor_util::clock;
 
 /// Pause before the second attempt; each further pause is five times as long.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);

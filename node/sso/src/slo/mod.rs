@@ -29,12 +29,12 @@ use jiff::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use castor_cluster::tickets::{Tickets, Untold, Visited};
-use castor_config::clock;
 use castor_config::{Config, Live};
 use castor_ops::audit::Audit;
 use castor_ops::outbound::{Outbound, Posted, Reach, Target};
 use castor_services::user_view::UserView;
 use castor_services::{RegisteredService, Registry};
+use castor_util::clock;
 
 pub use metrics::SloMetrics;
 

@@ -4,7 +4,7 @@ use castor_authn::Credential;
 use castor_authn::file::{Users, UsersError};
 use castor_authn::password::{LANES_MAX, MEMORY_KIB_MAX, PASSES_MAX};
 use castor_config::SESSION_ATTRIBUTES_MAX;
-use castor_config::clock::Rng;
+use castor_util::clock::Rng;
 
 /// The text of a users file.
 pub fn users(bytes: &[u8]) {

@@ -1,8 +1,8 @@
 //! The endpoints that every client of the operations listener may use.
 
 use axum::http::StatusCode;
-use castor_config::clock::monotonic;
 use castor_replication::driver::Readiness;
+use castor_util::clock::monotonic;
 use serde_json::Value;
 
 use crate::util::operators::{Operators, Who};

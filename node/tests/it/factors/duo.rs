@@ -227,7 +227,7 @@ async fn a_silent_duo_costs_one_call_and_less_than_five_seconds() {
     let (cluster, duo) = scene(&[]).await;
     let node = &cluster.nodes[0];
     duo.state().health = Health::Silent;
-    let began = castor_config::clock::monotonic();
+    let began = castor_util::clock::monotonic();
     let (closed, open) = (login("duo"), login("open"));
     let ((_, page), (_, answer)) = tokio::join!(begin(node, &closed), begin(node, &open));
     assert!(began.elapsed().as_secs() < 5, "{:?}", began.elapsed());

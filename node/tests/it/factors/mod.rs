@@ -63,7 +63,7 @@ impl Phone {
     }
 
     pub(crate) fn code(&mut self) -> String {
-        let now = castor_config::clock::Clock::system().wall_ms() / 1000;
+        let now = castor_util::clock::Clock::system().wall_ms() / 1000;
         self.last = (now / STEP_SECONDS).max(self.last + 1);
         self.secret.code(self.last).to_string()
     }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use castor_config::clock;
 use castor_factors::token::Token;
 use castor_sso::factors::{Record, Shown};
+use castor_util::clock;
 use serde_json::{Value, json};
 
 use super::{CASUSER, PROFESSOR, cluster, give_app, record, signed_in, with_code, with_password};

@@ -1,7 +1,7 @@
 //! Every way to a ticket for an application that demands a second factor, and what a session with one is worth.
 
-use castor_config::clock::Clock;
 use castor_sso::factors::Record;
+use castor_util::clock::Clock;
 
 use super::changes::old_session;
 use super::{

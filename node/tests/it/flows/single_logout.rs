@@ -176,7 +176,7 @@ async fn an_application_that_is_away_delays_nobody_and_is_told_later() {
     for application in [&slow, &fine] {
         browser.get(router, &login(&application.url("/"))).await;
     }
-    let began = castor_config::clock::monotonic();
+    let began = castor_util::clock::monotonic();
     browser.get(router, "/cas/logout").await;
     assert!(
         began.elapsed() < Duration::from_millis(400),

@@ -72,7 +72,7 @@ async fn demanded_credentials_begin_a_session_of_their_own() {
         let parsed: serde_json::Value = serde_json::from_str(&valid.body).unwrap();
         let facts = &parsed["serviceResponse"]["authenticationSuccess"]["attributes"];
         let date = facts["authenticationDate"][0].as_str().unwrap();
-        let earliest = format!("{:.3}", castor_config::clock::timestamp(began));
+        let earliest = format!("{:.3}", castor_util::clock::timestamp(began));
         assert!(date >= earliest.as_str(), "{date} is before {earliest}");
         assert_eq!(facts["isFromNewLogin"][0], true, "{facts}");
         let mut old = Browser::new();

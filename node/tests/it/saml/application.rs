@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use castor_cluster::documents::saml_key::{KeyState, StoredKey};
 use castor_cluster::documents::{Change, SAML_KEY, Seen};
-use castor_config::clock;
 use castor_documents::Id;
 use castor_replication::driver::Readiness;
 use castor_saml::binding::{self, Kind};
@@ -14,6 +13,7 @@ use castor_saml::message::{Header, LogoutRequest, NameId};
 use castor_saml::namespace::{ASSERTION, PROTOCOL};
 use castor_saml::signature::sign;
 use castor_saml::xml::{Attributes, Draft, Element, Limits, read};
+use castor_util::clock;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::util::{Answer, Browser, Cluster, Options};

@@ -1,6 +1,6 @@
 //! What a provider has proved counts by its table. Otherwise Castor asks for its own factor.
 
-use castor_config::clock::Clock;
+use castor_util::clock::Clock;
 use serde_json::json;
 
 use super::stage::*;

@@ -164,7 +164,7 @@ async fn a_provider_makes_nobody_an_operator_unless_it_may() {
         let away = browser
             .get(stage.node(0), &link(&form, "Continue with a"))
             .await;
-        let now = castor_config::clock::Clock::system().wall_ms() / 1000;
+        let now = castor_util::clock::Clock::system().wall_ms() / 1000;
         let claims = json!({ "upn": "jdoe7@example.edu", "groups": ["admins"], "auth_time": now });
         let back = browser
             .get(stage.node(0), &stage.confirm("a", &away, &claims))

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use castor_config::clock::{self, Clock};
 use castor_oidc::jws::Kind;
 use castor_oidc::token::challenge;
+use castor_util::clock::{self, Clock};
 use castor_web::form;
 use serde_json::json;
 

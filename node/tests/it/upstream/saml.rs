@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use castor_config::clock::Clock;
 use castor_saml::binding::{self, Kind, REDIRECT};
 use castor_saml::encryption::{Cipher, Recipient};
 use castor_saml::keys::Credential;
@@ -12,6 +11,7 @@ use castor_saml::message::{
 };
 use castor_saml::signature::Sha1;
 use castor_saml::xml::{Element, Limits, read};
+use castor_util::clock::Clock;
 use castor_web::form::encode;
 use jiff::SignedDuration;
 

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::http::{StatusCode, Uri};
-use castor_config::clock::Clock;
 use castor_oidc::jwk::{self, Jwk, PrivateJwk};
 use castor_oidc::jws::{self, Kind};
+use castor_util::clock::Clock;
 use castor_web::form::{self, encode};
 use serde_json::{Value, json};
 

@@ -10,7 +10,6 @@ use castor_authn::attributes::Source;
 use castor_authn::password::{self, Cost};
 use castor_cluster::documents::{Change, Documents, SETTING, Seen};
 use castor_cluster::tickets::Tickets;
-use castor_config::clock::Rng;
 use castor_config::{Settings, Shared};
 use castor_documents::Id;
 use castor_node::app::assembly::Assembly;
@@ -24,6 +23,7 @@ use castor_replication::driver::{self, Handle, NetEvent, Parts, Readiness};
 use castor_replication::engine::{GossipMember, Quorum, Tuning};
 use castor_saml_idp::Saml;
 use castor_sso::sign_in::Sso;
+use castor_util::clock::Rng;
 use tokio::sync::mpsc;
 
 use super::operators::Operators;

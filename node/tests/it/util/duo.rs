@@ -139,7 +139,7 @@ impl Duo {
 
     /// The same for a request that a test may have changed.
     pub(crate) fn confirm(&self, request: &Value) -> String {
-        let now = castor_config::clock::Clock::system().wall_ms() / 1000;
+        let now = castor_util::clock::Clock::system().wall_ms() / 1000;
         let claims = json!({
             "iss": format!("https://{}/oauth/v1/token", self.host), "aud": CLIENT_ID, "iat": now, "exp": now + 300,
             "preferred_username": request["duo_uname"], "nonce": request["nonce"],

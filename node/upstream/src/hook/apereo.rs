@@ -1,8 +1,8 @@
 //! Speaks to an endpoint that was written for Apereo CAS, and translates its response into a verdict.
 
-use castor_config::percent::encode;
 use castor_config::types::HookProtocol;
 use castor_ops::outbound::Answer;
+use castor_util::percent::encode;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Map, Value};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_api::upstream::UpstreamState;
-use castor_config::percent::encode;
 use castor_config::upstream::{self, is_protected};
-use castor_config::{clock, files};
 use castor_saml::keys::Certificate;
 use castor_saml::metadata::{RemoteProvider, identity_providers};
+use castor_util::percent::encode;
+use castor_util::{clock, files};
 use http::StatusCode;
 use jiff::Timestamp;
 use moka::future::Cache;

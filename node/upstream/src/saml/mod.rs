@@ -8,7 +8,6 @@ mod directory;
 mod logout;
 
 use castor_api::upstream::UpstreamState;
-use castor_config::percent::encode;
 use castor_config::upstream::{self, ReturnBy};
 use castor_oidc::authorization::add_query;
 use castor_saml::binding::{self, Kind, POST, REDIRECT};
@@ -22,6 +21,7 @@ use castor_saml::namespace::ASSERTION;
 use castor_saml::signature::sign;
 use castor_saml::xml::{self, Draft, Element, Limits};
 use castor_services::official;
+use castor_util::percent::encode;
 use jiff::Timestamp;
 
 use crate::calls::Calls;

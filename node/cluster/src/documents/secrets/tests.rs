@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::super::versions_kept;
 use super::*;
-use castor_config::clock::Rng;
+use castor_util::clock::Rng;
 
 fn ring_key(id: u32) -> ClusterKey {
     ClusterKey::new(KeyId(id), Zeroizing::new([id as u8; 32]), u64::from(id))

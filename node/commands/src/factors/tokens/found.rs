@@ -10,7 +10,7 @@ use super::pskc::{self, Lock};
 use crate::Failure;
 use crate::table::harmless;
 use castor_api::tokens::NewToken;
-use castor_config::text::{NotText, decode};
+use castor_util::text::{NotText, decode};
 
 /// What files have.
 #[derive(Default)]

@@ -17,7 +17,7 @@ use crate::{Done, Failure, print, print_json, say};
 use castor_api::factors::Imported;
 use castor_api::tokens::{Changed, ListedToken, Tokens};
 use castor_config::source::read_bounded;
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 use found::Found;
 use pskc::Lock;
 
@@ -228,7 +228,7 @@ fn import(args: &ImportArgs) -> Done {
     };
     let mut found = Found::default();
     for path in &args.files {
-        let bytes = castor_config::files::read_whole(path, FILE_MAX);
+        let bytes = castor_util::files::read_whole(path, FILE_MAX);
         let bytes =
             Zeroizing::new(bytes.with_context(|| format!("cannot read {}", path.display()))?);
         found.read(&path.display().to_string(), &bytes, &lock)?;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::table::harmless;
 use castor_api::doctor::{Outcome, finding};
-use castor_config::words::count_of;
+use castor_util::words::count_of;
 
 /// One point of the check. Its number never changes its meaning.
 #[derive(Debug)]

@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use super::super::plan::EXAMPLE;
 use super::*;
 use crate::Failure;
-use castor_config::clock::Clock;
 use castor_config::{self as config, Sources};
+use castor_util::clock::Clock;
 
 struct Setup {
     dir: tempfile::TempDir,

@@ -13,9 +13,9 @@ use crate::admin::find::handle_of;
 use crate::admin::sessions::{Ended, Filter, Pick, Session};
 use castor_api::sessions::{Ended as Answer, Session as Shown, Sessions, Visited};
 use castor_cluster::tickets::Offline;
-use castor_config::clock;
 use castor_ops::audit::{self, Action};
 use castor_services::authentication::{Authentication, is_hidden};
+use castor_util::clock;
 
 pub(in crate::admin) async fn list(
     State(admin): State<Admin>,

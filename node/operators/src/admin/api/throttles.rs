@@ -14,7 +14,7 @@ use crate::admin::access::Actor;
 use crate::admin::throttles::Throttled;
 use castor_api::throttles::{Cleared, Throttle, Throttles};
 use castor_authn::throttle::Counted;
-use castor_config::clock;
+use castor_util::clock;
 
 /// Rows in one answer: the default, then the maximum.
 const LIMIT_DEFAULT: usize = 100;

@@ -32,9 +32,7 @@ use super::{Admin, Hindrance};
 use alike::{Alike, Exact, differing_notes};
 use castor_cluster::documents::SECOND_FACTOR;
 use castor_cluster::questions::Questions;
-use castor_config::clock::monotonic;
 use castor_config::types::SignInProtocol;
-use castor_config::words::count_of;
 use castor_config::{Config, Live};
 use castor_ops::degraded::Degraded;
 use castor_ops::health::Health;
@@ -43,6 +41,8 @@ use castor_ops::server::{OnPrimaryPort, Peer};
 use castor_services::address::overshadowing;
 use castor_services::factors::Factor;
 use castor_services::file::ServiceFolder;
+use castor_util::clock::monotonic;
+use castor_util::words::count_of;
 use castor_web::client_ip::{self, Connection};
 
 use castor_api::doctor::{

@@ -10,12 +10,12 @@ use serde_json::{Value as Json, json};
 use super::fields::{Fields, Mistake};
 use crate::console::SignedInRequest;
 use castor_cluster::documents::{Change, SERVICE, Seen};
-use castor_config::clock;
 use castor_services::definition::{Finding, Standing, whole};
 use castor_services::file::document_of;
 use castor_services::release::Choice;
 use castor_services::stored::StoredDefinition;
 use castor_services::{RegisteredService, connect, json, uploaded};
+use castor_util::clock;
 use castor_web::form::Form;
 
 /// Most attributes that can be ticked; others can be typed.

@@ -2,10 +2,10 @@
 
 use axum::response::Response;
 use castor_api::oidc::OidcClient;
-use castor_config::clock::Rng;
 use castor_services::connect::applications::{APPLICATIONS, Application};
 use castor_services::connect::{self, SCOPES};
 use castor_services::{RegisteredService, definition::Protocol};
+use castor_util::clock::Rng;
 use castor_web::form::Form;
 use minijinja::context;
 use minijinja::value::{Serde, Value};

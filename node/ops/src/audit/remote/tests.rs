@@ -9,8 +9,8 @@ use socket2::{Domain, Socket, Type};
 
 use super::*;
 use crate::audit::{Action, Audit, Event, NodeAddress, start_with};
-use castor_config::clock::Clock;
 use castor_config::types::{AuditOutput, HostPort, SyslogTarget};
+use castor_util::clock::Clock;
 
 fn config(address: SocketAddr) -> castor_config::Audit {
     let mut config = castor_config::Config::defaults().unwrap().audit;

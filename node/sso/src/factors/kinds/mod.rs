@@ -31,10 +31,10 @@ use zeroize::Zeroizing;
 use super::record::{NotAdded, Record};
 use super::{Factors, Shown};
 use castor_config::Config;
-use castor_config::clock::Rng;
-use castor_config::words::hexadecimal;
 use castor_ops::audit::Action;
 use castor_services::factors::Factor;
+use castor_util::clock::Rng;
+use castor_util::words::hexadecimal;
 
 /// What is ready later.
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

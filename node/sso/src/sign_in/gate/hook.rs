@@ -9,11 +9,11 @@ use prometheus::{IntCounterVec, Opts, Registry};
 use super::{Denial, Destination, fit_into_session};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
-use castor_config::boxed;
 use castor_ops::audit::Action;
 use castor_services::RegisteredService;
 use castor_services::authentication::{Authentication, AuthenticationMut, HookScope};
 use castor_upstream::hook::{self, Event, Interrupt, Question, Resumed, Verdict};
+use castor_util::boxed;
 
 /// What nodes announce that know the hook.
 pub const HOOK_KNOWN_AS: &str = "hook";

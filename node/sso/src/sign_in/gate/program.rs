@@ -12,13 +12,13 @@ use crate::factors::{Shown, Whose};
 use crate::sign_in::credentials::CredentialResult;
 use crate::sign_in::refused_factor;
 use crate::sign_in::request::RequestContext;
-use castor_config::boxed;
 use castor_ops::audit::{Action, Why};
 use castor_services::attributes::Attributes;
 use castor_services::authentication::{Authentication, AuthenticationMut, FactorProof, is_hidden};
 use castor_services::definition::Lifetimes;
 use castor_services::factors::{BY_DAY_PASS, Factor};
 use castor_upstream::hook::Event;
+use castor_util::boxed;
 
 /// What a program has sent.
 #[derive(Clone, Copy)]

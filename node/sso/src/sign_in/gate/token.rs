@@ -16,11 +16,11 @@ use super::session::{Origin, find_origin};
 use super::{Denial, KNOWN_AS};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{ClaimRequest, Consumed, Grant, NextToken, Refusal, TicketError};
-use castor_config::boxed;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
 use castor_services::authentication::Authentication;
 use castor_services::oidc::{Grant as GrantType, OFFLINE_ACCESS, OPENID, OidcTerms};
+use castor_util::boxed;
 
 /// An OAuth client whose definition is in force, enabled and not expired.
 #[derive(Clone, Debug)]

@@ -18,8 +18,8 @@ use crate::factors::kinds::{self, Kind, Seed};
 use crate::factors::{Pass, Record};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::TicketError;
-use castor_config::words::hexadecimal;
 use castor_services::factors::Factor;
+use castor_util::words::hexadecimal;
 use castor_web::cookies;
 
 /// How long somebody can look for their phone.

@@ -21,13 +21,13 @@ use crate::sign_in::gate::{
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{NoTicket, Target};
 use castor_cluster::tickets::{Session, TicketError};
-use castor_config::boxed;
-use castor_config::words::hexadecimal;
 use castor_ops::audit::{self, Action};
 use castor_services::authentication::{
     Authentication, AuthenticationMut, FactorProof, HookScope, Method, is_same_user,
 };
 use castor_upstream::hook::{Interrupt, Kind, Resumed};
+use castor_util::boxed;
+use castor_util::words::hexadecimal;
 use castor_web::flow::FlowState;
 use castor_web::headers::Needs;
 use castor_web::pages::{ErrorKind, Failure, HookPage, InterruptForm, Page};

@@ -5,8 +5,8 @@ use http::HeaderValue;
 use super::attempt::digest;
 use crate::factors::{Browser, Factors, Record};
 use crate::sign_in::request::RequestContext;
-use castor_config::words::hexadecimal;
 use castor_services::factors::Factor;
+use castor_util::words::hexadecimal;
 use castor_web::cookies;
 
 /// The cookie of a browser that is remembered.

@@ -11,10 +11,10 @@ use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::Target;
 use castor_authn::Identity;
 use castor_cluster::tickets::Session;
-use castor_config::boxed;
 use castor_services::RegisteredService;
 use castor_services::authentication::Authentication;
 use castor_services::factors::Factor;
+use castor_util::boxed;
 use castor_web::pages::{ErrorKind, FactorNotice};
 use castor_web::paths::ACCOUNT;
 

@@ -9,12 +9,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use castor_authn::password::{DEFAULT_COST, hash};
-use castor_config::clock::Rng;
 use castor_saml::binding::POST;
 use castor_saml::keys::{Certificate, Credential};
 use castor_saml::namespace::{ASSERTION, PROTOCOL, SIGNATURE};
 use castor_saml::signature::sign;
 use castor_saml::xml::{Draft, Namespace, Writer};
+use castor_util::clock::Rng;
 use serde_json::{Value, json};
 
 use super::LIMIT;

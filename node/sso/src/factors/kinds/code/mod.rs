@@ -12,8 +12,8 @@ use crate::factors::record::{NotAdded, Record, tidy};
 use crate::factors::{Factors, Shown};
 use castor_cluster::tickets::{Deciders, UsedOnce};
 use castor_config::Config;
-use castor_config::clock;
-use castor_config::words::hexadecimal;
+use castor_util::clock;
+use castor_util::words::hexadecimal;
 
 /// Apps that show codes.
 #[derive(Debug)]

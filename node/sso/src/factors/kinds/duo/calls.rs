@@ -13,11 +13,12 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::factors::Factors;
-use castor_config::words::hexadecimal;
-use castor_config::{Config, clock};
+use castor_config::Config;
 use castor_ops::outbound::{
     CallError, Outbound, OutboundRequest, Patience, Posted, Purpose, Reach, Target,
 };
+use castor_util::clock;
+use castor_util::words::hexadecimal;
 use castor_web::paths::DUO;
 
 /// How long Duo has for the head of an answer, and then for its body.

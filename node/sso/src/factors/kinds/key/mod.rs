@@ -16,9 +16,9 @@ use crate::factors::record::{NotAdded, Record, tidy};
 use crate::factors::{Factors, Shown, place};
 use castor_cluster::documents::{Documents, SECOND_FACTOR};
 use castor_config::Config;
-use castor_config::words::hexadecimal;
 use castor_ops::audit::Action;
 use castor_services::factors::Factor;
+use castor_util::words::hexadecimal;
 
 pub use party::{relying_party, work_here};
 

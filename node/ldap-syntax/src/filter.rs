@@ -101,7 +101,7 @@ impl Template {
         self.0.has(&Piece::Dn)
     }
 
-    pub(crate) fn write(&self, out: &mut Writer, values: &Values<'_>) {
+    pub fn write(&self, out: &mut Writer, values: &Values<'_>) {
         self.0.write(out, values);
     }
 }

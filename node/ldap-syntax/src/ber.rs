@@ -2,23 +2,23 @@
 
 use zeroize::Zeroizing;
 
-pub(crate) const BOOLEAN: u8 = 0x01;
-pub(crate) const INTEGER: u8 = 0x02;
-pub(crate) const OCTETS: u8 = 0x04;
-pub(crate) const ENUMERATED: u8 = 0x0a;
-pub(crate) const SEQUENCE: u8 = 0x30;
-pub(crate) const SET: u8 = 0x31;
+pub const BOOLEAN: u8 = 0x01;
+pub const INTEGER: u8 = 0x02;
+pub const OCTETS: u8 = 0x04;
+pub const ENUMERATED: u8 = 0x0a;
+pub const SEQUENCE: u8 = 0x30;
+pub const SET: u8 = 0x31;
 
 /// Longest length field that is accepted: four bytes.
 const LENGTH_BYTES_MAX: usize = 4;
 
 /// The bytes are not valid LDAP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Malformed;
+pub struct Malformed;
 
 /// The number of bytes of tag and length, and the length of the contents; `None` when more bytes
 /// are needed.
-pub(crate) fn head(bytes: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
+pub fn head(bytes: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
     let Some([tag, first]) = bytes.first_chunk::<2>() else {
         return Ok(None);
     };
@@ -41,19 +41,19 @@ pub(crate) fn head(bytes: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
 
 /// Reads element after element.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Reader<'a>(&'a [u8]);
+pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+    pub fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The next element: its tag and its contents.
-    pub(crate) fn next(&mut self) -> Result<(u8, &'a [u8]), Malformed> {
+    pub fn next_element(&mut self) -> Result<(u8, &'a [u8]), Malformed> {
         let (head, length) = head(self.0)?.ok_or(Malformed)?;
         let tag = *self.0.first().ok_or(Malformed)?;
         let rest = self.0.get(head..).ok_or(Malformed)?;
@@ -63,20 +63,20 @@ impl<'a> Reader<'a> {
     }
 
     /// The next element, which must have this tag.
-    pub(crate) fn element(&mut self, tag: u8) -> Result<&'a [u8], Malformed> {
-        match self.next()? {
+    pub fn element(&mut self, tag: u8) -> Result<&'a [u8], Malformed> {
+        match self.next_element()? {
             (found, value) if found == tag => Ok(value),
             _ => Err(Malformed),
         }
     }
 
     /// The same, as a reader of its contents.
-    pub(crate) fn inside(&mut self, tag: u8) -> Result<Self, Malformed> {
+    pub fn inside(&mut self, tag: u8) -> Result<Self, Malformed> {
         self.element(tag).map(Self)
     }
 
     /// The next element if it has this tag.
-    pub(crate) fn optional(&mut self, tag: u8) -> Result<Option<&'a [u8]>, Malformed> {
+    pub fn optional(&mut self, tag: u8) -> Result<Option<&'a [u8]>, Malformed> {
         if self.0.first() == Some(&tag) {
             self.element(tag).map(Some)
         } else {
@@ -84,17 +84,17 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(crate) fn integer(&mut self, tag: u8) -> Result<i64, Malformed> {
+    pub fn integer(&mut self, tag: u8) -> Result<i64, Malformed> {
         integer(self.element(tag)?)
     }
 
     /// Text; bytes that are not UTF-8 are replaced.
-    pub(crate) fn text(&mut self, tag: u8) -> Result<String, Malformed> {
+    pub fn text(&mut self, tag: u8) -> Result<String, Malformed> {
         Ok(String::from_utf8_lossy(self.element(tag)?).into_owned())
     }
 }
 
-pub(crate) fn integer(bytes: &[u8]) -> Result<i64, Malformed> {
+pub fn integer(bytes: &[u8]) -> Result<i64, Malformed> {
     let (first, rest) = bytes.split_first().ok_or(Malformed)?;
     if rest.len() > 7 {
         return Err(Malformed);
@@ -107,24 +107,24 @@ pub(crate) fn integer(bytes: &[u8]) -> Result<i64, Malformed> {
 
 /// Writes elements; the buffer is wiped when dropped, because it may contain a password.
 #[derive(Debug)]
-pub(crate) struct Writer(Zeroizing<Vec<u8>>);
+pub struct Writer(Zeroizing<Vec<u8>>);
 
 impl Writer {
     /// With space for this many bytes: a buffer that has to grow leaves behind a copy that is not
     /// wiped.
-    pub(crate) fn with_room(bytes: usize) -> Self {
+    pub fn with_room(bytes: usize) -> Self {
         Self(Zeroizing::new(Vec::with_capacity(bytes)))
     }
 
-    pub(crate) fn finish(self) -> Zeroizing<Vec<u8>> {
+    pub fn finish(self) -> Zeroizing<Vec<u8>> {
         self.0
     }
 
-    pub(crate) fn put(&mut self, tag: u8, value: &[u8]) {
+    pub fn put(&mut self, tag: u8, value: &[u8]) {
         self.nested(tag, |inside| inside.0.extend_from_slice(value));
     }
 
-    pub(crate) fn integer(&mut self, tag: u8, number: i64) {
+    pub fn integer(&mut self, tag: u8, number: i64) {
         let bytes = number.to_be_bytes();
         // The shortest form that keeps the sign.
         let is_spare = |pair: &[u8]| matches!(pair, [0, next] if next & 0x80 == 0);
@@ -136,12 +136,12 @@ impl Writer {
         self.put(tag, bytes.get(spare..).unwrap_or(&bytes));
     }
 
-    pub(crate) fn boolean(&mut self, value: bool) {
+    pub fn boolean(&mut self, value: bool) {
         self.put(BOOLEAN, &[if value { 0xff } else { 0 }]);
     }
 
     /// An element with others inside.
-    pub(crate) fn nested(&mut self, tag: u8, inside: impl FnOnce(&mut Self)) {
+    pub fn nested(&mut self, tag: u8, inside: impl FnOnce(&mut Self)) {
         self.0.push(tag);
         let begin = self.0.len();
         inside(self);
@@ -205,7 +205,11 @@ mod tests {
             &[0x04, 0x85, 0, 0, 0, 0, 1, 0],
             &[0x1f, 1, 0],
         ] {
-            assert_eq!(Reader::new(bytes).next(), Err(Malformed), "{bytes:?}");
+            assert_eq!(
+                Reader::new(bytes).next_element(),
+                Err(Malformed),
+                "{bytes:?}"
+            );
         }
     }
 
@@ -213,7 +217,7 @@ mod tests {
         #[test]
         fn no_bytes_panic(bytes: Vec<u8>) {
             let mut reader = Reader::new(&bytes);
-            while let Ok((_, inside)) = reader.next() {
+            while let Ok((_, inside)) = reader.next_element() {
                 let _ = integer(inside);
             }
         }

@@ -1,0 +1,19 @@
+//! Helpers for all crates of the node. None of them depends on a setting, so a changed setting does not rebuild their users.
+//!
+//! - [`clock`]: the only code that reads the clocks and the random source
+//! - [`files`]: bounded reads and atomic writes; [`text`]: the encodings of text files
+//! - [`lists`]: detects a truncated list
+//! - [`addresses`]: connects to a host name with several addresses
+//! - [`percent`], [`words`]: formatting
+
+pub mod addresses;
+pub mod clock;
+pub mod files;
+pub mod lists;
+pub mod percent;
+pub mod text;
+pub mod words;
+
+/// Boxes the future of an `async fn`. Use it on large functions that other crates await: the compiler builds an unboxed
+/// future again in each of them, with everything that it awaits.
+pub use async_recursion::async_recursion as boxed;
