@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use castor_proto::ids::TicketTime;
 use serde::{Deserialize, Serialize};
 
 use crate::stamp::Stamp;
@@ -74,6 +75,20 @@ struct Fields {
     /// Absent in a version that deletes the document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content: Option<String>,
+    /// See [`Version::revokes_until`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    revokes_until: Option<TicketTime>,
+}
+
+impl Fields {
+    fn parse(text: &str) -> Result<Self, Invalid> {
+        serde_json::from_str(text).map_err(|error| Invalid::Syntax(error.to_string()))
+    }
+
+    fn to_version(&self) -> Result<Version, Invalid> {
+        let text = serde_json::to_string(self);
+        Version::parse(&text.map_err(|error| Invalid::Syntax(error.to_string()))?)
+    }
 }
 
 /// One immutable version of a document; cheap to clone.
@@ -107,9 +122,21 @@ impl Version {
             based_on,
             by: by.to_owned(),
             content,
+            revokes_until: None,
         };
-        let text = serde_json::to_string(&fields);
-        Self::parse(&text.map_err(|error| Invalid::Syntax(error.to_string()))?)
+        fields.to_version()
+    }
+
+    /// Returns this version with a value for [`Self::revokes_until`]. Call it before the version is stored.
+    ///
+    /// # Errors
+    /// [`Invalid`].
+    pub fn with_revocation(&self, until: TicketTime) -> Result<Self, Invalid> {
+        let fields = Fields {
+            revokes_until: Some(until),
+            ..Fields::parse(self.text())?
+        };
+        fields.to_version()
     }
 
     /// Reads what [`Self::text`] gave.
@@ -120,8 +147,7 @@ impl Version {
         if text.len() > TEXT_MAX {
             return Err(Invalid::TooLong);
         }
-        let mut fields: Fields =
-            serde_json::from_str(text).map_err(|error| Invalid::Syntax(error.to_string()))?;
+        let mut fields = Fields::parse(text)?;
         if !fields.id.is_bounded() {
             return Err(Invalid::Name);
         }
@@ -166,6 +192,12 @@ impl Version {
         &self.0.fields.by
     }
 
+    /// Credentials that were issued under this document until this time are revoked. Only a version that enables a disabled
+    /// or deleted service has it.
+    pub fn revokes_until(&self) -> Option<TicketTime> {
+        self.0.fields.revokes_until
+    }
+
     /// What the document says; `None` if this version deletes it.
     pub fn content(&self) -> Option<&str> {
         match &self.0.long {
@@ -189,7 +221,7 @@ impl Version {
 
     fn content_of_text(&self) -> String {
         // Cannot fail: the text was parsed before.
-        let fields = serde_json::from_str::<Fields>(self.text()).ok();
+        let fields = Fields::parse(self.text()).ok();
         fields.and_then(|fields| fields.content).unwrap_or_default()
     }
 
@@ -218,6 +250,18 @@ impl fmt::Debug for Version {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_revocation_is_part_of_the_text_and_changes_no_other_field() {
+        for content in ["short".to_owned(), "x".repeat(LONG)] {
+            let plain = crate::versions::tests::version(1, 1, 1, Some(&content));
+            assert!(!plain.text().contains("revokes_until"));
+            let received = Version::parse(plain.with_revocation(7).unwrap().text()).unwrap();
+            assert_eq!(received.revokes_until(), Some(7));
+            assert_eq!(received.stamp(), plain.stamp());
+            assert!(received.content() == Some(&*content));
+        }
+    }
 
     #[test]
     fn a_long_content_is_in_memory_once_until_somebody_borrows_it() {

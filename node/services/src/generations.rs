@@ -1,7 +1,8 @@
 //! Generations of services. Disabling or deleting a service ends its generation, and with it every token and
 //! proxy-granting ticket that was issued until then. An edit or an unreadable file does not.
 //!
-//! A generation is named by the ticket time of its end. Each node notes what it sees, and the latest time wins.
+//! A generation is named by the ticket time of its end. Each node records the changes that it observes, and the latest time
+//! wins. A stored definition that enables a service again also carries the end, for the nodes that observed nothing.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use castor_proto::ids::WallMs;
 
 use super::RegisteredService;
 use super::definition::Standing;
+use super::stored::StoredDefinition;
 
 /// Most services whose last end is kept. The oldest are dropped.
 const ENDS_MAX: usize = 10_000;
@@ -98,8 +100,7 @@ impl Generations {
         };
         let mut present = BTreeMap::new();
         for service in definitions.all {
-            let is_disabled = service.standing == Standing::Good && !service.access.is_enabled();
-            *present.entry(service.id).or_insert(false) |= is_disabled;
+            *present.entry(service.id).or_insert(false) |= is_disabled(service);
         }
         let has_ended = |id: &i64, file: &mut Option<PathBuf>| match present.get(id) {
             Some(is_disabled) => *is_disabled,
@@ -127,10 +128,27 @@ impl Generations {
     }
 }
 
-/// The services that keep credentials: OAuth clients and CAS proxies.
+/// Whether `next` enables a service whose credentials must stay revoked. `previous` is `None` if it was deleted.
+pub fn is_reenabled(previous: Option<&StoredDefinition>, next: &StoredDefinition) -> bool {
+    let was_off = previous.is_none_or(|previous| {
+        let service = previous.examine().service;
+        service.is_some_and(|service| is_disabled(&service))
+    });
+    let is_on =
+        |service: Arc<RegisteredService>| holds_credentials(&service) && !is_disabled(&service);
+    was_off && next.examine().service.is_some_and(is_on)
+}
+
+fn is_disabled(service: &RegisteredService) -> bool {
+    service.standing == Standing::Good && !service.access.is_enabled()
+}
+
+/// OAuth clients and CAS proxies do.
+fn holds_credentials(service: &RegisteredService) -> bool {
+    service.standing == Standing::Good && (service.oidc.is_some() || service.proxy.may_proxy())
+}
+
 fn holders<'a>(definitions: &Definitions<'a>) -> impl Iterator<Item = &'a Arc<RegisteredService>> {
     let all = definitions.all.iter();
-    all.filter(|service| {
-        service.standing == Standing::Good && (service.oidc.is_some() || service.proxy.may_proxy())
-    })
+    all.filter(|service| holds_credentials(service))
 }

@@ -13,7 +13,7 @@ use castor_cluster::documents::oidc_key;
 use castor_cluster::documents::saml_key::StoredKey;
 use castor_cluster::documents::{
     CONSENT, Change, Documents, GENERATIONS, OIDC_KEY, Parts, SAML_KEY, SAML_METADATA,
-    SECOND_FACTOR, SERVICE, SETTING, Stored,
+    SECOND_FACTOR, SERVICE, SETTING, Stored, list_revocations,
 };
 use castor_cluster::questions::Questions;
 use castor_config::Live;
@@ -23,6 +23,7 @@ use castor_ops::reload::Reloader;
 use castor_preflight::Checked;
 use castor_services::Registry;
 use castor_services::file::ServiceFolder;
+use castor_services::generations::is_reenabled;
 use castor_services::stored::StoredDefinition;
 use castor_services::twins::Single;
 use castor_sso::consents::Answers;
@@ -51,15 +52,38 @@ pub fn open(checked: &Checked, clock: &Clock, metrics: &Metrics) -> Result<Store
     Ok(stored)
 }
 
-/// The service definitions among the documents.
-pub(super) fn definitions(versions: &Versions) -> Vec<StoredDefinition> {
-    let stored = |version: &Version| {
-        Some(StoredDefinition {
-            key: version.id().key.clone(),
-            text: version.content()?.into(),
-        })
-    };
-    versions.of_kind(SERVICE).filter_map(stored).collect()
+/// Gives the stored service definitions to the folder, which uses them from its next reload on.
+pub(super) fn load_definitions(versions: &Versions, services: &ServiceFolder) {
+    let revocations = list_revocations(versions);
+    let ends = revocations.filter_map(|(key, until)| Some((key.parse().ok()?, until)));
+    // First, so that no request finds a service enabled and its old tokens valid.
+    services.registry().generations.merge(&ends.collect());
+    services.set_stored(
+        versions
+            .of_kind(SERVICE)
+            .filter_map(to_definition)
+            .collect(),
+    );
+}
+
+fn to_definition(version: &Version) -> Option<StoredDefinition> {
+    Some(StoredDefinition {
+        key: version.id().key.clone(),
+        text: version.content()?.into(),
+    })
+}
+
+fn set_reenabling_check(documents: &Documents, services: Arc<ServiceFolder>) {
+    documents.set_reenabling_check(Arc::new(move |previous, next| {
+        reenables_service(&services, previous, next)
+    }));
+}
+
+/// Whether a new version enables a service again. It does not if a file with the same id takes precedence.
+fn reenables_service(services: &ServiceFolder, previous: &Version, next: &Version) -> bool {
+    let id = next.id().key.parse();
+    to_definition(next).is_some_and(|next| is_reenabled(to_definition(previous).as_ref(), &next))
+        && !id.is_ok_and(|id| services.files().contains_key(&id))
 }
 
 /// Exchanges questions and documents with the other nodes.
@@ -107,6 +131,7 @@ pub(super) fn judge(
     let folder = Arc::clone(services);
     let definitions = move |changes: &[Change]| judge_definitions(&folder, changes);
     documents.judge_by(SERVICE, Arc::new(definitions));
+    set_reenabling_check(documents, Arc::clone(services));
     let (live, web) = (live.clone(), Arc::clone(web));
     let settings = move |changes: &[Change]| {
         let mut notes = Vec::new();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use castor_proto::ids::NodeName;
 use castor_replication::driver::tls::NodeIdentity;
 
-use super::documents::definitions;
+use super::documents::load_definitions;
 use super::parts::Shared;
 use super::people;
 use super::replica::tuning;
@@ -64,7 +64,7 @@ pub(super) fn reloader(checked: &Checked, shared: &Shared) -> Reloader {
     let lists = shared.lists.clone();
     reloader.add("services", [services.path().to_owned()], move || {
         if let Some(documents) = &documents {
-            services.set_stored(definitions(&documents.versions().read()));
+            load_definitions(&documents.versions().read(), &services);
         }
         let reloaded = services.reload();
         lists.show();

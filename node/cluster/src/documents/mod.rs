@@ -13,12 +13,13 @@ mod most;
 pub mod name_ids;
 pub mod oidc_key;
 mod restore;
+mod revocation;
 pub mod saml_key;
 mod secrets;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use castor_documents::{
@@ -42,6 +43,7 @@ use name_ids::NAME_IDS;
 use secrets::{DATA_KEY, Vault};
 
 pub use restore::{Naming, Restore};
+pub use revocation::{ReenablingCheck, list_revocations};
 pub use secrets::{
     CONSENT, OIDC_KEY, SAML_KEY, SAML_METADATA, SECOND_FACTOR, is_data_key, is_secret, unopened,
 };
@@ -229,6 +231,7 @@ struct Inner {
     handle: Handle,
     questions: Questions,
     judges: RwLock<BTreeMap<&'static str, Judge>>,
+    reenabling_check: OnceLock<ReenablingCheck>,
     /// Held during a change, so that two authors at one node see each other.
     writing: tokio::sync::Mutex<()>,
     /// The digest of the present versions.
@@ -291,6 +294,7 @@ impl Documents {
             handle,
             questions,
             judges: RwLock::default(),
+            reenabling_check: OnceLock::new(),
             writing: tokio::sync::Mutex::default(),
             changed: watch::channel(digest).0,
             caught_up: watch::channel(false).0,
@@ -374,6 +378,7 @@ impl Documents {
         let changes = self.seal(changes).await?;
         let notes = self.judged(&changes).await?;
         let versions = self.new_versions(changes, by)?;
+        let versions = self.add_revocations(versions).await?;
         let written = self.write(versions).await?;
         let (nodes, missing) = self.give(&written.new).await;
         Ok(Saved {

@@ -77,6 +77,7 @@ impl Documents {
         let mut notes = self.judged(&changes).await?;
         notes.extend(left_behind(&left_out).into_iter().chain(set_aside));
         let new = self.restored(&restore, changes, by)?;
+        let new = self.add_revocations(new).await?;
         let settled = self.restored(&restore, settled, by)?;
         let versions = [restore.versions, settled, new.clone()].concat();
         let written = self.write(versions).await?;

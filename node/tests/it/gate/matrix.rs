@@ -249,21 +249,15 @@ async fn rule_07_enabling_a_service_again_revives_nothing() {
     let (world, mut cells) = (World::start().await, Cells::of(Rule::Generation));
     for login in cells.logins() {
         let mut row = cells.row(&world, login).await;
-        for service in [Service::Open.client(), proxy_service()] {
+        let services = [Service::Open.client(), proxy_service()];
+        for service in &services {
             match login as u8 % 2 {
-                0 => {
-                    world
-                        .put(&merge(
-                            service.clone(),
-                            json!({ "accessStrategy": {
-                                "@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy", "enabled": false,
-                            }}),
-                        ))
-                        .await
-                }
-                _ => world.delete(&service).await,
+                0 => world.disable(service).await,
+                _ => world.delete(service).await,
             }
-            world.put(&service).await;
+        }
+        for service in &services {
+            world.put(service).await;
         }
         cells.expect(&world, &mut row, is_denied).await;
         let anew = world

@@ -3,6 +3,7 @@
 //! `table` says which cells apply, `matrix` tests them, and `cases` has what does not depend on the login method.
 
 mod cases;
+mod generations;
 mod hook;
 mod logins;
 mod matrix;

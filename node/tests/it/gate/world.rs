@@ -252,6 +252,13 @@ impl World {
         .await;
     }
 
+    pub(super) async fn disable(&self, definition: &Value) {
+        let disabled = json!({ "accessStrategy": {
+            "@class": "org.apereo.cas.services.DefaultRegisteredServiceAccessStrategy", "enabled": false,
+        }});
+        self.put(&merge(definition.clone(), disabled)).await;
+    }
+
     pub(super) async fn delete(&self, definition: &Value) {
         let id = definition["id"].as_i64().unwrap();
         self.store(Id::new(SERVICE, id.to_string()), None).await;
