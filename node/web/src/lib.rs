@@ -3,7 +3,7 @@
 //! - [`pages`]: the content of the pages; [`templates`]: their layout; [`messages`]: their texts; [`language`]: the
 //!   choice of the language
 //! - [`assets`] and [`theme`]: style sheets and pictures; [`brand`]: which of them a theme uses
-//! - [`paths`]: where the endpoints are
+//! - [`paths`]: where the endpoints are; [`routing`]: routes that compile fast
 //! - [`headers`]: security headers of each kind of page
 //! - [`flow`]: the state sealed into the login form; [`cookies`]: the cookies of a session;
 //!   [`pin`]: the address or browser that a cookie is bound to
@@ -33,6 +33,7 @@ pub mod paths;
 pub mod pin;
 pub mod proof;
 pub mod purpose;
+pub mod routing;
 pub mod templates;
 pub mod theme;
 

@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::response::Response;
-use axum::routing::{get, post};
 use minijinja::{Value, context};
 
 use crate::admin::Admin;
@@ -47,6 +46,7 @@ use castor_sso::sign_in::Sso;
 use castor_sso::sign_in::sites::{ACCOUNT, Entry};
 use castor_web::WebError;
 use castor_web::pages::ErrorKind;
+use castor_web::routing::{get, post};
 
 /// A request that was let in.
 type SignedInRequest = signed_in_request::SignedInRequest<Account>;

@@ -39,8 +39,8 @@ use axum::Router;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::middleware::from_fn_with_state;
 use axum::response::Response;
-use axum::routing::{get, post};
 use castor_replication::driver::Handle;
+use castor_web::routing::{any, delete, get, post};
 
 use crate::admin::{Access, Admin, authorise};
 use castor_ops::health::{Health, exposition};
@@ -116,28 +116,22 @@ impl Actuator {
         let refused = registered_services::refused;
         let definitions = get(registered_services::list).fallback(refused);
         let definition = get(registered_services::show).fallback(refused);
-        let user = get(sso_sessions::of_user).delete(sso_sessions::end_of_user);
+        let user = get(sso_sessions::of_user).merge(delete(sso_sessions::end_of_user));
         let body_limit = self.sso.config.load().http.max_body.0;
         Router::new()
             .route(
                 &at("/ssoSessions"),
-                get(sso_sessions::list).delete(sso_sessions::end_many),
+                get(sso_sessions::list).merge(delete(sso_sessions::end_many)),
             )
             .route(&at("/ssoSessions/users/{username}"), user)
-            .route(
-                &at("/ssoSessions/{handle}"),
-                axum::routing::delete(sso_sessions::end_one),
-            )
+            .route(&at("/ssoSessions/{handle}"), delete(sso_sessions::end_one))
             .route(&at("/ticketRegistry/query"), get(ticket_registry::query))
-            .route(
-                &at("/ticketRegistry/clean"),
-                axum::routing::any(ticket_registry::clean),
-            )
+            .route(&at("/ticketRegistry/clean"), any(ticket_registry::clean))
             .route(&at("/registeredServices"), definitions)
             .route(&at("/registeredServices/{id}"), definition)
             .route(
                 &at("/auditLog"),
-                get(audit_log::all).post(audit_log::search),
+                get(audit_log::all).merge(post(audit_log::search)),
             )
             .route(&at("/auditLog/{interval}"), get(audit_log::within))
             .route(&at("/auditevents"), get(audit_events::events))
@@ -148,7 +142,7 @@ impl Actuator {
             .route(&at("/loggers"), get(loggers::list))
             .route(
                 &at("/loggers/{name}"),
-                get(loggers::show).post(loggers::set),
+                get(loggers::show).merge(post(loggers::set)),
             )
             .layer(DefaultBodyLimit::max(body_limit))
             .with_state(self.clone())

@@ -43,8 +43,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
-use axum::routing::{get, post};
 use castor_replication::driver::{Handle, RequestError};
+use castor_web::routing::{delete, get, post};
 use tokio::sync::Semaphore;
 
 use castor_api::saml::Application;
@@ -311,7 +311,7 @@ impl Admin {
             .route(
                 "/admin/v1/documents/{kind}",
                 get(documents::list)
-                    .post(documents::change)
+                    .merge(post(documents::change))
                     .layer(DefaultBodyLimit::max(backup::BYTES_MAX)),
             )
             .route("/admin/v1/documents/{kind}/{key}", get(documents::history))
@@ -336,7 +336,7 @@ impl Admin {
             .route(
                 "/admin/v1/backup",
                 get(backup::create)
-                    .post(backup::restore)
+                    .merge(post(backup::restore))
                     .layer(DefaultBodyLimit::max(backup::BYTES_MAX)),
             )
             .route(
@@ -354,7 +354,7 @@ impl Admin {
             .route("/admin/v1/sessions/{handle}", get(api::sessions::show))
             .route(
                 &format!("{}/actuator/throttles", self.prefix),
-                get(api::throttles::submissions).delete(api::throttles::release),
+                get(api::throttles::submissions).merge(delete(api::throttles::release)),
             )
             .with_state(self.clone())
             .layer(axum::middleware::from_fn_with_state(

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Form, Json, Router};
 use http::StatusCode;
 use serde::Deserialize;
@@ -15,6 +14,7 @@ use super::api::{not_now, refusal};
 use castor_api::lifecycle::{self, WITHOUT_QUORUM_MAX, WithoutQuorum};
 use castor_ops::audit::Action;
 use castor_ops::replica;
+use castor_web::routing::{get, post};
 
 /// Longer than the default of `cluster.bootstrap_wait`, which a node that has just started still waits.
 const READY_WAIT: Duration = Duration::from_secs(8);
@@ -24,7 +24,7 @@ pub(super) fn routes() -> Router<Admin> {
         .route("/admin/v1/start-alone", post(start_alone))
         .route(
             "/admin/v1/factors/without-quorum",
-            get(show_without_quorum).post(allow_without_quorum),
+            get(show_without_quorum).merge(post(allow_without_quorum)),
         )
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
 use axum::{Form, Json, Router};
 use http::StatusCode;
 use serde::Deserialize;
@@ -20,6 +19,7 @@ use castor_cluster::documents::ChangeRefusal;
 use castor_ops::audit::Action;
 use castor_sso::consents::Consents;
 use castor_sso::factors::{Factors, NotMoved, Record, source_of};
+use castor_web::routing::{get, post};
 
 /// Most people in one answer: each takes a question to every directory.
 pub(super) const PEOPLE_MAX: usize = 200;

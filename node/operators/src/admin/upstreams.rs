@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::Deserialize;
 
@@ -20,6 +19,7 @@ use castor_ops::audit::Action;
 use castor_services::{RegisteredService, trial};
 use castor_sso::sign_in::Sso;
 use castor_util::clock;
+use castor_web::routing::{get, post};
 
 /// The subjects of the questions of one node to the others.
 const STATES: &str = "upstreams";

@@ -2,13 +2,13 @@
 
 use axum::Router;
 use axum::response::Response;
-use axum::routing::get;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 
 use super::{Console, Page, SignedInRequest};
 use castor_api::capacity::words::{self, Phrase, percent};
 use castor_api::capacity::{Figure, NodePeaks, Peak, Source};
+use castor_web::routing::get;
 
 pub(super) const PAGE: Page = Page {
     name: "capacity",

@@ -2,11 +2,11 @@
 
 use axum::Router;
 use axum::response::Response;
-use axum::routing::get;
 use minijinja::{Value, context};
 
 use super::overview::bars;
 use super::{Console, Page, SignedInRequest};
+use castor_web::routing::get;
 
 pub(super) const PAGE: Page = Page {
     name: "events",

@@ -2,7 +2,6 @@
 
 use axum::Router;
 use axum::response::Response;
-use axum::routing::{get, post};
 use minijinja::{Value, context};
 
 use super::{Console, Page, SignedInRequest};
@@ -15,6 +14,7 @@ use castor_sso::factors::day_pass::Lent;
 use castor_sso::factors::tokens::NotGiven;
 use castor_sso::factors::{Record, kinds};
 use castor_web::paths::ACCOUNT;
+use castor_web::routing::{get, post};
 use castor_web::{client_ip, form};
 
 pub(super) const PAGE: Page = Page {

@@ -24,13 +24,13 @@ mod user;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::routing::get;
 
 use crate::admin::Admin;
 use crate::site::look::{Look, Templates, Texts};
 use crate::site::{Site, pending_form, signed_in_request};
 use castor_sso::sign_in::Sso;
 use castor_web::WebError;
+use castor_web::routing::get;
 
 /// A request that was let in.
 type SignedInRequest = signed_in_request::SignedInRequest<Console>;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use axum::Router;
 use axum::response::Response;
-use axum::routing::get;
 use minijinja::{Value, context};
 
 use super::{Console, Page, SignedInRequest};
 use crate::admin::{Activity, Throttled};
 use castor_api::doctor::{self, Outcome, Picture};
 use castor_api::status::{Link, Member, Status, order};
+use castor_web::routing::get;
 
 pub(super) const PAGE: Page = Page {
     name: "overview",

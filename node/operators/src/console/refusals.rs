@@ -2,12 +2,12 @@
 
 use axum::Router;
 use axum::response::Response;
-use axum::routing::get;
 use minijinja::{Value, context};
 
 use super::{Console, Page, SignedInRequest};
 use crate::admin::Helper;
 use castor_api::refusals::{Refusal, RefusalQuery};
+use castor_web::routing::get;
 
 pub(super) const PAGE: Page = Page {
     name: "refusals",

@@ -2,7 +2,6 @@
 
 use axum::Router;
 use axum::response::Response;
-use axum::routing::{get, post};
 use minijinja::{Value, context};
 
 use super::{Console, Page, SignedInRequest};
@@ -13,6 +12,7 @@ use castor_services::authentication::Authentication;
 use castor_services::url::without_session;
 use castor_sso::sign_in::sites::SCHEME;
 use castor_web::form;
+use castor_web::routing::{get, post};
 
 pub(super) const PAGE: Page = Page {
     name: "sessions",

@@ -2,13 +2,13 @@
 
 use axum::Router;
 use axum::response::Response;
-use axum::routing::{get, post};
 use minijinja::{Value, context};
 
 use super::{Console, Page, SignedInRequest, USER};
 use crate::admin::Throttled;
 use castor_authn::throttle::{By, Counted};
 use castor_web::form;
+use castor_web::routing::{get, post};
 
 pub(super) const PAGE: Page = Page {
     name: "throttled",

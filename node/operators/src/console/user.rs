@@ -6,7 +6,6 @@
 
 use axum::Router;
 use axum::response::Response;
-use axum::routing::get;
 use minijinja::{Value, context};
 
 use super::{Console, Page, SignedInRequest, USER, factors, refusals, sessions, throttled};
@@ -15,6 +14,7 @@ use castor_api::factors::Doubt;
 use castor_api::refusals::{RefusalQuery, Refusals};
 use castor_authn::spelling::folded;
 use castor_authn::{Admission, Rejection};
+use castor_web::routing::get;
 
 pub(super) const PAGE: Page = Page {
     name: "user",

@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use axum::extract::{Extension, Query, State};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
 use axum::{Json, Router};
 use castor_proto::ids::NodeName;
 use castor_proto::seal::keyring::Purpose;
 use castor_replication::driver::reach::Reach;
 use castor_replication::driver::{Handle, Notes, of_part};
+use castor_web::routing::get;
 use http::{HeaderMap, StatusCode};
 use rustix::process::Resource;
 use serde::Deserialize;

@@ -27,8 +27,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::response::Response;
-use axum::routing::{get, post};
 use castor_documents::Version;
+use castor_web::routing::{get, post};
 use minijinja::{Value, context};
 
 use super::{Console, Page, SignedInRequest};

@@ -5,8 +5,8 @@ mod notice;
 use axum::Router;
 use axum::extract::Path;
 use axum::response::Response;
-use axum::routing::{get, post};
 use castor_documents::{Id, Version};
+use castor_web::routing::{get, post};
 use http::StatusCode;
 use minijinja::{Value, context};
 
@@ -51,7 +51,7 @@ fn routes(console: &Console) -> Router<Console> {
         .route(&console.at("/settings/save"), post(save))
         .route(
             &console.at("/settings/notice"),
-            get(notice::show).post(notice::save),
+            get(notice::show).merge(post(notice::save)),
         )
         .route(&console.at("/settings/{key}"), get(show))
 }

@@ -23,9 +23,9 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::Path;
 use axum::response::Response;
-use axum::routing::get;
 use castor_ops::server::Peer;
 use castor_upstream::{Calls, Hop, LOGOUT_PARAMETER, Message, NAME_PARAMETER, Provider};
+use castor_web::routing::{get, post};
 use http::{Method, StatusCode};
 
 use crate::sign_in::Sso;
@@ -59,7 +59,10 @@ pub fn router(sso: &Arc<Sso>) -> Router {
     let [theirs, first_theirs] = SP_PROVIDER_METADATA.map(at);
     let not_head = || async { StatusCode::METHOD_NOT_ALLOWED };
     Router::new()
-        .route(&at(LOGIN_AT), get(by_path).post(by_path).head(not_head))
+        .route(
+            &at(LOGIN_AT),
+            get(by_path).merge(post(by_path)).head(not_head),
+        )
         .route(&at(CLIENT_REDIRECT), get(client_redirect))
         .route(&own, get(metadata::own))
         .route(&first_own, get(metadata::own))
