@@ -11,6 +11,7 @@
 
 mod actuator;
 mod capacity;
+mod failover;
 mod federation;
 mod help_desk;
 mod join;

@@ -11,6 +11,8 @@ use castor_util::clock::monotonic;
 
 /// Time limit for every step, long enough for a busy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+/// Polling without a pause would take a core from the nodes.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const PASSWORD: &str = "secret horse";
 
 /// The output of a command.
@@ -251,7 +253,7 @@ impl Node {
                 "not {what}: {ended:?}\n{}",
                 self.log()
             );
-            std::thread::yield_now();
+            std::thread::park_timeout(POLL_INTERVAL);
         }
     }
 
@@ -272,7 +274,7 @@ impl Node {
                 return status.code().unwrap_or(-1);
             }
             assert!(started.elapsed() < LIMIT, "goes on:\n{}", self.log());
-            std::thread::yield_now();
+            std::thread::park_timeout(POLL_INTERVAL);
         }
     }
 }
@@ -293,16 +295,19 @@ pub(crate) fn send(address: &str, token: &str, what: &str, json: &str) -> (u16, 
     ask(address, &request)
 }
 
-fn ask(address: &str, request: &str) -> (u16, String) {
-    let mut answer = String::new();
+/// The whole response, with its head; empty if there is none.
+pub(crate) fn exchange(address: &str, request: &str) -> String {
+    let mut response = String::new();
     let asked = TcpStream::connect(address).and_then(|mut stream| {
         stream.set_read_timeout(Some(LIMIT))?;
         stream.write_all(request.as_bytes())?;
-        stream.read_to_string(&mut answer)
+        stream.read_to_string(&mut response)
     });
-    if asked.is_err() {
-        return (0, String::new());
-    }
+    asked.map(|_| response).unwrap_or_default()
+}
+
+fn ask(address: &str, request: &str) -> (u16, String) {
+    let answer = exchange(address, request);
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok());
     (code.unwrap_or(0), body.to_owned())
@@ -316,6 +321,11 @@ pub(crate) fn sign_in(node: &Node) {
 
 /// Status and page of a sign-in of `casuser` at a node.
 pub(crate) fn try_sign_in(node: &Node) -> (u16, String) {
+    ask(&node.http, &build_login_request(node))
+}
+
+/// Gets the login form, and returns the request that submits it for `casuser`.
+pub(crate) fn build_login_request(node: &Node) -> String {
     let (_, page) = get(&node.http, "/cas/login");
     let execution = page
         .split("name=\"execution\" value=\"")
@@ -326,10 +336,9 @@ pub(crate) fn try_sign_in(node: &Node) -> (u16, String) {
         "username=casuser&password={}&execution={execution}&_eventId=submit",
         PASSWORD.replace(' ', "+")
     );
-    let request = format!(
+    format!(
         "POST /cas/login HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\
          Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
         form.len()
-    );
-    ask(&node.http, &request)
+    )
 }

@@ -176,18 +176,23 @@ fn syslog_gets_what_receivers_of_the_network_and_of_this_machine_read() {
 
 #[test]
 fn a_receiver_of_the_network_that_is_not_there_is_noticed() {
-    let gone = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let address = gone.local_addr().unwrap();
+    // A socket that is connected elsewhere rejects our datagrams, and keeps other sockets from getting its port.
+    let deaf = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let address = deaf.local_addr().unwrap();
+    deaf.connect(address).unwrap();
     let mut config = config(AuditOutput::Syslog);
     config.syslog = SyslogTarget::Udp(address);
     let (audit, registry) = started(&config);
-    drop(gone);
-    for _ in 0..10 {
+    let dropped = || value(&registry, "castor_audit_dropped_total");
+    // The kernel reports a rejection with a later send, and several of them as one.
+    let mut sent = 0;
+    while dropped() < 9.0 {
+        assert!(sent < 10_000, "only {} drops were noticed", dropped());
         audit.record(&event());
+        audit.flush(Duration::from_secs(60));
+        sent += 1;
     }
-    audit.flush(Duration::from_secs(10));
-    // The last lost event has not been reported yet.
-    assert_eq!(value(&registry, "castor_audit_dropped_total"), 9.0);
+    assert!(dropped() < f64::from(sent), "the last one is not known yet");
 }
 
 #[test]

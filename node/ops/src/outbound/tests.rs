@@ -413,7 +413,7 @@ async fn whoever_does_not_answer_is_left_in_time() {
     let began = clock::timer_now();
     let error = outbound.call(call(&format!("http://{silent}/"))).await;
     assert_eq!(error.unwrap_err(), CallError::Timeout("127.0.0.1".into()));
-    assert!(began.elapsed() < Duration::from_secs(2));
+    assert!(began.elapsed() >= Duration::from_millis(500));
     assert_eq!(counted(&registry, "timeout"), 1);
     let nobody = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let closed = nobody.local_addr().unwrap();

@@ -1,10 +1,13 @@
 //! An operator removes a node that will not come back.
 
+use std::cell::RefCell;
+
 use castor_replication::driver::NetEvent;
 use castor_replication::engine::GossipMember;
 use serde_json::Value;
 
 use crate::util::Cluster;
+use crate::util::cluster::eventually;
 use crate::util::operators::Who;
 
 const REMOVE: &str = "/admin/v1/members/remove";
@@ -52,26 +55,19 @@ async fn without_the_last() -> Cluster {
 #[tokio::test]
 async fn a_node_that_is_gone_is_removed_from_all_and_the_record_says_by_whom() {
     let cluster = without_the_last().await;
-    let mut answer = (0, Value::Null);
-    for _ in 0..2_000 {
-        answer = remove(&cluster, 0, "node=n3").await;
-        if answer.0 != 409 {
-            break;
-        }
-        tokio::task::yield_now().await;
-    }
-    let (code, answer) = answer;
+    let answer = RefCell::new((0, Value::Null));
+    let is_decided = || async {
+        answer.replace(remove(&cluster, 0, "node=n3").await);
+        answer.borrow().0 != 409
+    };
+    eventually("the node is found dead", is_decided).await;
+    let (code, answer) = answer.into_inner();
     let incarnation = cluster.nodes[2].member.incarnation.to_string();
     assert_eq!((code, &answer["removed"]), (200, &"n3".into()), "{answer}");
     assert_eq!(answer["incarnation"], incarnation);
     assert!(!knows(&cluster, 0, 2).await);
-    for _ in 0..2_000 {
-        if !knows(&cluster, 1, 2).await {
-            break;
-        }
-        tokio::task::yield_now().await;
-    }
-    assert!(!knows(&cluster, 1, 2).await, "the other node was told");
+    let is_told = || async { !knows(&cluster, 1, 2).await };
+    eventually("the other node is told", is_told).await;
     assert!(knows(&cluster, 0, 1).await && knows(&cluster, 1, 0).await);
 
     let (code, _) = remove(&cluster, 0, "node=n3").await;

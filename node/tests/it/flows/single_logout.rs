@@ -176,13 +176,8 @@ async fn an_application_that_is_away_delays_nobody_and_is_told_later() {
     for application in [&slow, &fine] {
         browser.get(router, &login(&application.url("/"))).await;
     }
-    let began = castor_util::clock::monotonic();
     browser.get(router, "/cas/logout").await;
-    assert!(
-        began.elapsed() < Duration::from_millis(400),
-        "{:?}",
-        began.elapsed()
-    );
+    assert!(slow.requests().len() < 3, "the page waited for the retries");
     cluster
         .until("the slow one is told", || slow.requests().len() == 3)
         .await;

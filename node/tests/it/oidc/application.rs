@@ -1,7 +1,6 @@
 //! Nodes with a signing key, and the applications that they know.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use axum::Router;
@@ -19,6 +18,7 @@ use castor_web::form::{Form, encode};
 use serde_json::{Map, Value, json};
 
 use crate::factors::with_password;
+use crate::util::cluster::eventually;
 use crate::util::{Answer, Browser, Cluster, Options};
 
 pub(super) const AUTHORIZE: &str = "/cas/oidc/oidcAuthorize";
@@ -245,15 +245,12 @@ impl Stage {
 
     /// Waits until a node signs.
     async fn knows_key(&self, node: usize) {
-        for _ in 0..2_000 {
+        let has_key = || async {
             let mut browser = Browser::new();
             let keys = browser.get(self.router(node), "/cas/oidc/jwks").await;
-            if keys.body.contains("\"test\"") {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        panic!("the node has no key");
+            keys.body.contains("\"test\"")
+        };
+        eventually("the node has a key", has_key).await;
     }
 
     pub(super) fn router(&self, node: usize) -> &Router {

@@ -241,7 +241,8 @@ impl Stage {
         for leading in ["<form", "evil.example", "<script"] {
             assert!(!page.contains(leading), "{name}: {leading} in {page}");
         }
-        assert!(took < Duration::from_millis(50), "{name}: {took:?}");
+        // An expanded entity or a decompression bomb would take far longer, on any machine.
+        assert!(took < Duration::from_secs(1), "{name}: {took:?}");
         assert!(self.cluster.audit(0).len() > before, "{name}: no record");
     }
 }

@@ -333,10 +333,15 @@ impl Cluster {
     }
 }
 
-/// Waits for a condition, at most ten seconds.
+/// Waits for a condition, as [`eventually`] does.
 pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
-    for _ in 0..2_000 {
-        if condition() {
+    eventually(what, || std::future::ready(condition())).await;
+}
+
+/// Waits for a condition that needs a request. Gives up after a minute of pauses, which is enough for a busy machine.
+pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) {
+    for _ in 0..12_000 {
+        if condition().await {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
