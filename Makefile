@@ -17,12 +17,10 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The features that the tests enable in libraries. Other builds with the same profile use them, too, so that the libraries
 # are not built twice.
 AS_TESTED := --features rustls/logging,tokio/test-util
-# Debug information and the data for incremental builds only slow down a program that nobody edits.
-BUILT_ONCE := CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
+# Builds one program. Selecting a test as well gives the libraries the features that they have in the tests.
+BUILD_BIN := $(CARGO) build --workspace --locked --test tidy --bin
 # One command for all that run the release, so that it is built once.
 RELEASE = CASTOR_REVISION=$(REVISION) .ci/portable $(CARGO) build --release --locked --package castor-node --package castor-loadtest
-# One build for correct clusters and for those with a planted defect: the defect is chosen when a run begins.
-SIMULATOR := --locked --package castor-sim --features mutants,tokio/test-util
 RACES := --locked --package castor-engine --features shuttle --lib
 
 .PHONY: help
@@ -33,8 +31,8 @@ help: ## list the targets
 demo: ## three nodes, or NODES=5, behind nginx on loopback, in ./castor-demo; Ctrl-C stops them
 	@.ci/can-build demo
 	@.ci/install-tools demo
-	@echo "Building Castor without optimisation: 5 to 10 minutes on two cores the first time, then seconds."
-	CASTOR_REVISION=$(REVISION) $(BUILT_ONCE) $(CARGO) build --locked --package castor-node $(AS_TESTED)
+	@echo "Building Castor without optimization: about 6 minutes on two cores the first time, then seconds."
+	CASTOR_REVISION=$(REVISION) $(CARGO) build --locked --package castor-node $(AS_TESTED)
 	$(TARGET)/debug/castor demo --dir $(DEMO_DIR) $(if $(NODES),--nodes $(NODES))
 
 .PHONY: check
@@ -42,30 +40,37 @@ check: ## before a commit: formatting, lints and the tests of the libraries; und
 	@CARGO="$(CARGO)" .ci/suites check
 
 .PHONY: test
-test: ## everything that a change must pass; 30 to 50 minutes from an empty build folder
+test: ## all unit and integration tests, and a short simulation; see README.md for the time
 	@CARGO="$(CARGO)" .ci/suites test
 
+.PHONY: test-all
+test-all: test ## before a merge: also lints, system tests, the long simulations and faults
+	@CARGO="$(CARGO)" .ci/suites all
+
 .PHONY: release-checks
-release-checks: test
+release-checks: test-all
 	@CARGO="$(CARGO)" .ci/suites release
 
 .PHONY: build
-build: ## all that the tests run
+build: ## the programs, and the unit and integration tests
 	$(CARGO) test --workspace --locked --no-run
-	$(CARGO) test --workspace --locked --no-run --test system
 
 .PHONY: quick
 quick:
 	@.ci/nextest quick
 
 .PHONY: unit
-unit: install-tools ## the tests of all crates, with real directories; no network beyond loopback
-	@.ci/nextest unit
-	$(CARGO) test --workspace --locked --doc
+unit: unit-tools ## unit and integration tests: all, or CRATE=ldap, or TESTS=logout for those with this in their name
+	@CRATE="$(CRATE)" .ci/nextest unit $(TESTS)
+	$(if $(CRATE)$(TESTS),,$(CARGO) test --workspace --locked --doc)
+
+.PHONY: unit-tools
+unit-tools:
+	@.ci/install-tools unit
 
 .PHONY: system
-system: install-tools ## real processes: three nodes, nginx, clients of ten kinds, Chromium
-	@.ci/nextest system
+system: install-tools ## real processes: three nodes, nginx, clients of ten kinds, Chromium; all, or TESTS=logout
+	@.ci/nextest system $(TESTS)
 
 .PHONY: clients
 clients: ## signs in with clients of OpenID Connect that others wrote, while nodes die: all, or CLIENTS="authlib pac4j"
@@ -136,12 +141,19 @@ fix: ## what verify would complain about and a machine can mend: formatting, sim
 
 .PHONY: sim
 sim: ## simulated clusters under faults: SEEDS=200 small ones and THIRTY=2 of thirty nodes, or SEED=n for one again
-	$(CARGO) run $(SIMULATOR) -- $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
-	$(if $(SEED),,$(CARGO) run $(SIMULATOR) -- --thirty --seeds $(THIRTY))
+	$(BUILD_BIN) castor-sim
+	$(TARGET)/debug/castor-sim $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
+	$(if $(SEED),,$(TARGET)/debug/castor-sim --thirty --seeds $(THIRTY))
+
+.PHONY: sim-dose
+sim-dose:
+	$(BUILD_BIN) castor-sim
+	$(TARGET)/debug/castor-sim --seeds 8
 
 .PHONY: mutants
 mutants: ## plants one defect after another in the engine; the simulation must find each
-	$(CARGO) run $(SIMULATOR) -- mutants
+	$(BUILD_BIN) castor-sim
+	$(TARGET)/debug/castor-sim mutants
 
 .PHONY: sim-year
 sim-year: ## a simulated year, in as many sittings as it takes; state in target/sim-year.json
@@ -188,7 +200,7 @@ races: ## what threads share, under 6,000 schedules a check; kills every mutant
 
 .PHONY: turmoil
 turmoil: ## whole nodes in a simulated network, asked over HTTP: TURMOIL_SEEDS=10, or SEED=n to replay one
-	$(CARGO) build --locked --package castor-turmoil $(AS_TESTED)
+	$(BUILD_BIN) castor-turmoil
 	$(TARGET)/debug/castor-turmoil $(if $(SEED),--seed $(SEED) --trace,--seeds $(TURMOIL_SEEDS))
 
 .PHONY: fuzz

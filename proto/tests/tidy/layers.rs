@@ -53,16 +53,13 @@ const SHARED: [&str; 4] = [
 const LDAP_USERS: [&str; 3] = ["castor-authn", "castor-commands", "castor-node"];
 
 /// The other crates, and the crates of the house that they may name.
-const CRATES: [(&str, &[&str]); 8] = [
+const CRATES: [(&str, &[&str]); 9] = [
     ("castor-proto", &[]),
     ("castor-engine", &["castor-proto"]),
     ("castor-replication", &["castor-engine", "castor-proto"]),
     // Planted defects are for the simulator alone.
     ("castor-mutants", &["castor-proto"]),
-    (
-        "castor-sim",
-        &["castor-engine", "castor-mutants", "castor-proto"],
-    ),
+    ("castor-sim", &["castor-mutants", "castor-proto"]),
     ("castor-loadtest", &[]),
     (
         "castor-turmoil",
@@ -77,6 +74,10 @@ const CRATES: [(&str, &[&str]); 8] = [
             "castor-replication",
             "castor-util",
         ],
+    ),
+    (
+        "castor-features",
+        &["castor-loadtest", "castor-node", "castor-sim"],
     ),
     ("castor-proto-fuzz", &["castor-proto"]),
 ];

@@ -60,7 +60,6 @@ struct Cli {
     #[arg(long, global = true, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=JOBS_MAX as i64))]
     jobs: Option<u16>,
     /// Plants this defect in every engine of the run
-    #[cfg(feature = "mutants")]
     #[arg(long, value_name = "NAME", requires = "seed")]
     mutant: Option<String>,
 }
@@ -145,12 +144,6 @@ fn one(cli: &Cli, seed: u64) -> ExitCode {
     verdict(whole)
 }
 
-#[cfg(not(feature = "mutants"))]
-fn play(_: &Cli, seed: u64, story: Story) -> Outcome {
-    run::run(seed, story)
-}
-
-#[cfg(feature = "mutants")]
 fn play(cli: &Cli, seed: u64, story: Story) -> Outcome {
     match &cli.mutant {
         Some(name) => crate::mutants::play(name, seed, story),
@@ -219,7 +212,6 @@ fn summary(cli: &Cli, sums: Sums) {
     sums.lines().iter().for_each(|line| tell(line));
 }
 
-#[cfg(feature = "mutants")]
 fn mutants(jobs: usize, budget: u64, only: Option<&str>, table: Option<u64>) -> ExitCode {
     let done = match table {
         Some(seeds) => crate::mutants::table(jobs, seeds, only),
@@ -229,13 +221,6 @@ fn mutants(jobs: usize, budget: u64, only: Option<&str>, table: Option<u64>) -> 
         Some(whole) => verdict(whole),
         None => ExitCode::from(2),
     }
-}
-
-#[cfg(not(feature = "mutants"))]
-fn mutants(_: usize, _: u64, _: Option<&str>, _: Option<u64>) -> ExitCode {
-    say("castor-sim: built without defects to plant; use:");
-    say("  cargo run --release -p castor-sim --features mutants -- mutants");
-    ExitCode::from(2)
 }
 
 /// After SIGINT or SIGTERM the seeds under way finish, so nothing is lost.

@@ -5,8 +5,7 @@
 //! of people, [`ledger`] records what they were promised, and [`invariants`] judge it. [`mod@run`] puts them
 //! together.
 
-/// With this feature the engine that can have defects replaces the real one.
-#[cfg(feature = "mutants")]
+/// The engine's source, optimized, with switches for planted defects. All are off unless a run asks for one.
 extern crate castor_mutants as castor_engine;
 
 pub mod cli;
@@ -14,7 +13,6 @@ mod clock;
 pub mod fleet;
 pub mod invariants;
 pub mod ledger;
-#[cfg(feature = "mutants")]
 mod mutants;
 pub mod nemesis;
 pub mod plan;

@@ -190,7 +190,6 @@ const WEATHERS: [Weather; 5] = [
 ];
 
 /// The seeds of the flavour `Contention`, in order.
-#[cfg(feature = "mutants")]
 pub(crate) fn contended(at: u64) -> u64 {
     at * PLACES + CONTENTION_AT
 }

@@ -7,8 +7,7 @@
     unreachable_pub
 )]
 
-/// With this feature the engine that can have defects replaces the real one.
-#[cfg(feature = "mutants")]
+/// The engine's source, optimized, with switches for planted defects. All are off unless a run asks for one.
 extern crate castor_mutants as castor_engine;
 
 mod claim;

@@ -1,0 +1,1 @@
+//! Empty. The manifest explains what this package is for.
