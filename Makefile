@@ -31,7 +31,7 @@ help: ## list the targets
 demo: ## three nodes, or NODES=5, behind nginx on loopback, in ./castor-demo; Ctrl-C stops them
 	@.ci/can-build demo
 	@.ci/install-tools demo
-	@echo "Building Castor without optimization: about 6 minutes on two cores the first time, then seconds."
+	@echo "Building Castor without optimization: 5 to 10 minutes on two cores the first time, then seconds."
 	CASTOR_REVISION=$(REVISION) $(CARGO) build --locked --package castor-node $(AS_TESTED)
 	$(TARGET)/debug/castor demo --dir $(DEMO_DIR) $(if $(NODES),--nodes $(NODES))
 
