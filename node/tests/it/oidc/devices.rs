@@ -50,11 +50,13 @@ impl Stage {
         let execution = page.execution();
         let fields = [("execution", &*execution), ("_eventId", say)];
         let mut answer = self.post(node, person, PAGE, &fields).await;
-        for _ in 0..10 {
-            // While other tests take the processors, nobody may have decided in time. The page says so, and the person tries again.
-            if answer.status == StatusCode::SERVICE_UNAVAILABLE {
-                answer = self.post(node, person, PAGE, &fields).await;
+        // After a partition the nodes cannot decide until they have noticed it. The page asks the user to try again.
+        for _ in 0..600 {
+            if answer.status != StatusCode::SERVICE_UNAVAILABLE {
+                break;
             }
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            answer = self.post(node, person, PAGE, &fields).await;
         }
         answer
     }
