@@ -12,6 +12,7 @@
 
 mod chance;
 mod client;
+mod clock;
 mod files;
 mod node;
 mod provider;

@@ -22,6 +22,7 @@ use castor_replication::driver::surroundings::Surroundings;
 use castor_replication::driver::{Clock, Handle, LinkMetrics, MemberInfo, Network, assemble};
 use castor_util::clock::{Clock as WallClock, Rng};
 
+use crate::clock::START_WALL_MS;
 use crate::files::Files;
 use crate::{provider, socket, wire};
 
@@ -31,8 +32,6 @@ pub const NODES: usize = 3;
 pub const PORT: u16 = 8445;
 /// Where people and applications reach a node.
 pub const HTTP_PORT: u16 = 8443;
-/// The wall clock at the start of every run: a time at which the certificates are valid.
-const WALL: u64 = 1_800_000_000_000;
 
 pub type Fault = Box<dyn std::error::Error>;
 
@@ -52,7 +51,7 @@ impl Node {
     /// Starts a node on the simulated host that calls this.
     pub async fn start(index: usize, address: IpAddr, files: Rc<Files>) -> Result<Self, Fault> {
         let since = turmoil::sim_elapsed().unwrap_or_default();
-        let wall = WALL + u64::try_from(since.as_millis())?;
+        let wall = START_WALL_MS + u64::try_from(since.as_millis())?;
         let wall_clock = WallClock::manual(wall);
         let checked = checked(index, &files, &wall_clock)?;
         let metrics = Metrics::new(castor_proto::version::CURRENT.number())?;

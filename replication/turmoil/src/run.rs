@@ -12,7 +12,7 @@ use turmoil::Sim;
 use crate::files::Files;
 use crate::node::{Fault, NODES, Node, name, pause};
 use crate::work::{self, CALLERS, Caller, SharedLedger};
-use crate::{chance, socket, trace};
+use crate::{chance, clock, socket, trace};
 
 /// Load and faults end at this simulated time.
 const PEACE: Duration = Duration::from_secs(25);
@@ -152,6 +152,7 @@ fn tell(sim: &Sim<'_>, text: &str) {
 /// Runs a seed on this thread, which must be new, because hash keys are drawn once per thread.
 pub fn run(seed: u64, print: bool) -> Result<Outcome, Fault> {
     chance::seed(seed);
+    clock::freeze();
     trace::begin(print);
     socket::DISTURBED.store(chance::below(3) * 10, Relaxed);
     let mut sim = turmoil::Builder::new()
@@ -202,6 +203,7 @@ fn drive(sim: &mut Sim<'_>, ledger: &SharedLedger) -> Result<(), Fault> {
     let mut quiet = None;
     while sim.elapsed() < quiet.unwrap_or(END) {
         sim.step()?;
+        clock::set_elapsed(sim.elapsed());
         while let Some((_, blow)) = coming.next_if(|(at, _)| *at <= sim.elapsed()) {
             strike(sim, blow, ledger);
             faults.struck(blow, now(sim), ledger);
