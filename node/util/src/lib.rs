@@ -14,6 +14,4 @@ pub mod percent;
 pub mod text;
 pub mod words;
 
-/// Boxes the future of an `async fn`. Use it on large functions that other crates await: the compiler builds an unboxed
-/// future again in each of them, with everything that it awaits.
-pub use async_recursion::async_recursion as boxed;
+pub use castor_macros::boxed;

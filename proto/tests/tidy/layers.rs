@@ -6,7 +6,8 @@ use crate::source::{File, Repository};
 
 /// The crates below `node/`, from the bottom up. Each may name those above it in this list, `castor-proto` and
 /// `castor-replication`.
-const NODE: [&str; 27] = [
+const NODE: [&str; 28] = [
+    "castor-macros",
     "castor-url",
     "castor-util",
     "castor-documents",
@@ -39,11 +40,12 @@ const NODE: [&str; 27] = [
 const PROTOCOLS: [&str; 3] = ["castor-cas", "castor-oidc-provider", "castor-saml-idp"];
 
 /// What knows no other crate of the house besides the wire format and `SHARED`.
-const PURE: usize = 9;
+const PURE: usize = 10;
 
 /// The crates that those may use.
-const SHARED: [&str; 4] = [
+const SHARED: [&str; 5] = [
     "castor-ldap-syntax",
+    "castor-macros",
     "castor-signing",
     "castor-url",
     "castor-util",
