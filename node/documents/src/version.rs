@@ -192,8 +192,8 @@ impl Version {
         &self.0.fields.by
     }
 
-    /// Credentials that were issued under this document until this time are revoked. Only a version that enables a disabled
-    /// or deleted service has it.
+    /// Credentials that were issued under this document until this time are revoked. Only the versions of a service that
+    /// has been disabled or deleted have it.
     pub fn revokes_until(&self) -> Option<TicketTime> {
         self.0.fields.revokes_until
     }

@@ -2,7 +2,7 @@
 //! proxy-granting ticket that was issued until then. An edit or an unreadable file does not.
 //!
 //! A generation is named by the ticket time of its end. Each node records the changes that it observes, and the latest time
-//! wins. A stored definition that enables a service again also carries the end, for the nodes that observed nothing.
+//! wins. The versions of a stored definition also carry the end, for the nodes that observed nothing.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -128,15 +128,29 @@ impl Generations {
     }
 }
 
-/// Whether `next` enables a service whose credentials must stay revoked. `previous` is `None` if it was deleted.
-pub fn is_reenabled(previous: Option<&StoredDefinition>, next: &StoredDefinition) -> bool {
-    let was_off = previous.is_none_or(|previous| {
-        let service = previous.examine().service;
-        service.is_some_and(|service| is_disabled(&service))
-    });
-    let is_on =
-        |service: Arc<RegisteredService>| holds_credentials(&service) && !is_disabled(&service);
-    was_off && next.examine().service.is_some_and(is_on)
+/// What a stored definition means for the credentials of its service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceState {
+    /// Disabled or deleted.
+    Off,
+    /// Enabled, and gets no credentials that outlast a login.
+    WithoutCredentials,
+    /// An enabled OAuth client or CAS proxy.
+    WithCredentials,
+}
+
+impl ServiceState {
+    /// Parses a definition, which is `None` if it was deleted.
+    pub fn parse(definition: Option<&StoredDefinition>) -> Self {
+        let Some(definition) = definition else {
+            return Self::Off;
+        };
+        match definition.examine().service {
+            Some(service) if is_disabled(&service) => Self::Off,
+            Some(service) if holds_credentials(&service) => Self::WithCredentials,
+            _ => Self::WithoutCredentials,
+        }
+    }
 }
 
 fn is_disabled(service: &RegisteredService) -> bool {

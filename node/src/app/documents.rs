@@ -13,7 +13,7 @@ use castor_cluster::documents::oidc_key;
 use castor_cluster::documents::saml_key::StoredKey;
 use castor_cluster::documents::{
     CONSENT, Change, Documents, GENERATIONS, OIDC_KEY, Parts, SAML_KEY, SAML_METADATA,
-    SECOND_FACTOR, SERVICE, SETTING, Stored, list_revocations,
+    SECOND_FACTOR, SERVICE, SETTING, ServiceTransition, Stored, list_revocations,
 };
 use castor_cluster::questions::Questions;
 use castor_config::Live;
@@ -23,7 +23,7 @@ use castor_ops::reload::Reloader;
 use castor_preflight::Checked;
 use castor_services::Registry;
 use castor_services::file::ServiceFolder;
-use castor_services::generations::is_reenabled;
+use castor_services::generations::ServiceState;
 use castor_services::stored::StoredDefinition;
 use castor_services::twins::Single;
 use castor_sso::consents::Answers;
@@ -73,17 +73,30 @@ fn to_definition(version: &Version) -> Option<StoredDefinition> {
     })
 }
 
-fn set_reenabling_check(documents: &Documents, services: Arc<ServiceFolder>) {
-    documents.set_reenabling_check(Arc::new(move |previous, next| {
-        reenables_service(&services, previous, next)
-    }));
-}
+/// Decides whether a change revokes the tokens of a service. It does not if a file with the same id takes precedence.
+fn find_transition(
+    services: &ServiceFolder,
+    previous: &Version,
+    change: &Change,
+) -> Option<ServiceTransition> {
+    use ServiceState::{Off, WithCredentials, WithoutCredentials};
 
-/// Whether a new version enables a service again. It does not if a file with the same id takes precedence.
-fn reenables_service(services: &ServiceFolder, previous: &Version, next: &Version) -> bool {
-    let id = next.id().key.parse();
-    to_definition(next).is_some_and(|next| is_reenabled(to_definition(previous).as_ref(), &next))
-        && !id.is_ok_and(|id| services.files().contains_key(&id))
+    let next = change.content.as_deref().map(|text| StoredDefinition {
+        key: change.id.key.clone(),
+        text: text.into(),
+    });
+    let before = ServiceState::parse(to_definition(previous).as_ref());
+    let transition = match (before, ServiceState::parse(next.as_ref())) {
+        (WithCredentials, Off) => ServiceTransition::Disable,
+        (Off, WithCredentials) => ServiceTransition::Reenable,
+        // It had credentials, and a later edit may allow them again.
+        (Off, WithoutCredentials) if previous.revokes_until().is_some() => {
+            ServiceTransition::Reenable
+        }
+        _ => return None,
+    };
+    let id = change.id.key.parse().ok()?;
+    (!services.files().contains_key(&id)).then_some(transition)
 }
 
 /// Exchanges questions and documents with the other nodes.
@@ -93,16 +106,21 @@ fn reenables_service(services: &ServiceFolder, previous: &Version, next: &Versio
 pub(super) fn start(
     stored: Stored,
     (handle, present): (&Handle, Option<&Arc<Present>>),
+    checked: &Checked,
     rng: &Rng,
     metrics: &Metrics,
 ) -> Result<(Questions, Documents), AppError> {
     handle.hold_back(true);
     let questions = Questions::new(handle.clone(), present.cloned());
+    let services = Arc::clone(&checked.services);
     let parts = Parts {
         stored,
         handle: handle.clone(),
         questions: questions.clone(),
         rng: rng.clone(),
+        transition_check: Arc::new(move |previous, change| {
+            find_transition(&services, previous, change)
+        }),
     };
     let documents = Documents::start(parts, metrics.registry());
     Ok((questions, documents.map_err(AppError::metrics)?))
@@ -131,7 +149,6 @@ pub(super) fn judge(
     let folder = Arc::clone(services);
     let definitions = move |changes: &[Change]| judge_definitions(&folder, changes);
     documents.judge_by(SERVICE, Arc::new(definitions));
-    set_reenabling_check(documents, Arc::clone(services));
     let (live, web) = (live.clone(), Arc::clone(web));
     let settings = move |changes: &[Change]| {
         let mut notes = Vec::new();

@@ -122,7 +122,7 @@ impl Shared {
             ..
         } = base;
         let replica = (&handle, present.as_ref());
-        let kept = stored.map(|stored| documents::start(stored, replica, &rng, &metrics));
+        let kept = stored.map(|stored| documents::start(stored, replica, checked, &rng, &metrics));
         let (questions, documents) = kept.transpose()?.unzip();
         let live = Live::start(checked.loaded.clone());
         if let Some(documents) = &documents {

@@ -19,7 +19,7 @@ mod secrets;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use castor_documents::{
@@ -43,7 +43,7 @@ use name_ids::NAME_IDS;
 use secrets::{DATA_KEY, Vault};
 
 pub use restore::{Naming, Restore};
-pub use revocation::{ReenablingCheck, list_revocations};
+pub use revocation::{ServiceTransition, TransitionCheck, list_revocations};
 pub use secrets::{
     CONSENT, OIDC_KEY, SAML_KEY, SAML_METADATA, SECOND_FACTOR, is_data_key, is_secret, unopened,
 };
@@ -231,7 +231,7 @@ struct Inner {
     handle: Handle,
     questions: Questions,
     judges: RwLock<BTreeMap<&'static str, Judge>>,
-    reenabling_check: OnceLock<ReenablingCheck>,
+    transition_check: TransitionCheck,
     /// Held during a change, so that two authors at one node see each other.
     writing: tokio::sync::Mutex<()>,
     /// The digest of the present versions.
@@ -244,7 +244,6 @@ struct Inner {
 }
 
 /// What [`Documents`] work with.
-#[derive(Debug)]
 pub struct Parts {
     /// What was on the disk.
     pub stored: Stored,
@@ -254,6 +253,8 @@ pub struct Parts {
     pub questions: Questions,
     /// The source of keys for secrets.
     pub rng: Rng,
+    /// Finds the changes that revoke the tokens of a service.
+    pub transition_check: TransitionCheck,
 }
 
 /// The documents of the cluster; cheap to clone.
@@ -277,6 +278,7 @@ impl Documents {
             handle,
             questions,
             rng,
+            transition_check,
         } = parts;
         let differing_nodes = IntGauge::new(
             "castor_documents_differing_nodes",
@@ -294,7 +296,7 @@ impl Documents {
             handle,
             questions,
             judges: RwLock::default(),
-            reenabling_check: OnceLock::new(),
+            transition_check,
             writing: tokio::sync::Mutex::default(),
             changed: watch::channel(digest).0,
             caught_up: watch::channel(false).0,
@@ -369,6 +371,7 @@ impl Documents {
     /// [`ChangeRefusal`].
     #[boxed]
     pub async fn change(&self, changes: Vec<Change>, by: &str) -> Result<Saved, ChangeRefusal> {
+        self.delay_reenabling(&changes).await?;
         let _writing = self.0.writing.lock().await;
         self.ready()?;
         let changes = self.that_differ(changes)?;
@@ -377,8 +380,8 @@ impl Documents {
         }
         let changes = self.seal(changes).await?;
         let notes = self.judged(&changes).await?;
-        let versions = self.new_versions(changes, by)?;
-        let versions = self.add_revocations(versions).await?;
+        let transitions = self.prepare_transitions(&changes).await?;
+        let versions = self.add_revocations(self.new_versions(changes, by)?, &transitions)?;
         let written = self.write(versions).await?;
         let (nodes, missing) = self.give(&written.new).await;
         Ok(Saved {

@@ -76,9 +76,9 @@ impl Documents {
         changes.extend(keys);
         let mut notes = self.judged(&changes).await?;
         notes.extend(left_behind(&left_out).into_iter().chain(set_aside));
-        let new = self.restored(&restore, changes, by)?;
-        let new = self.add_revocations(new).await?;
-        let settled = self.restored(&restore, settled, by)?;
+        let transitions = self.prepare_transitions(&changes).await?;
+        let new = self.add_revocations(self.restored(&restore, changes, by)?, &transitions)?;
+        let settled = self.add_revocations(self.restored(&restore, settled, by)?, &transitions)?;
         let versions = [restore.versions, settled, new.clone()].concat();
         let written = self.write(versions).await?;
         let (nodes, missing) = self.give(&written.new).await;

@@ -1,90 +1,135 @@
-//! Adds a revocation to the version that enables a disabled or deleted service again.
+//! Adds the revocation of a service's tokens to the versions of its definition.
 //!
 //! A node may never see the disabled state: it can be busy, stopped or partitioned until the next version arrives. It cannot get
-//! the enabling version without the revocation, so the old tokens stay invalid there, too.
+//! a later version without the revocation, so the old tokens stay invalid there, too.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_documents::{Version, Versions};
+use castor_documents::{Id, Version, Versions};
 use castor_proto::ids::TicketTime;
 
-use super::{ChangeRefusal, Documents, SERVICE};
+use super::{Change, ChangeRefusal, Documents, SERVICE};
 
 /// An upper bound for the difference between the ticket times of two healthy nodes. The engine corrects more than 600 ms.
 const CLOCK_SKEW_MS: u64 = 1_000;
 
-/// Decides whether the second version enables a service that the first one disables or deletes. It may block.
-pub type ReenablingCheck = Arc<dyn Fn(&Version, &Version) -> bool + Send + Sync>;
+/// A change of a definition that revokes the service's tokens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceTransition {
+    /// It disables or deletes the service.
+    Disable,
+    /// It enables a disabled or deleted service.
+    Reenable,
+}
 
-/// Lists the revocations in the history of each service, with the key of the service.
-///
-/// Versions of earlier epochs are left out, because a restore may have copied them from another cluster.
+/// Compares the latest version of a definition with a change of it. It may block.
+pub type TransitionCheck =
+    Arc<dyn Fn(&Version, &Change) -> Option<ServiceTransition> + Send + Sync>;
+
+/// The transitions in a set of changes.
+#[derive(Default)]
+pub(super) struct Transitions(BTreeMap<Id, ServiceTransition>);
+
+/// Lists the latest revocation of each service, with the key of the service.
 pub fn list_revocations(versions: &Versions) -> impl Iterator<Item = (&str, TicketTime)> {
-    versions.all_of_kind(SERVICE).filter_map(|latest| {
-        let history = versions.history(latest.id()).iter();
-        let own = history.filter(|version| version.stamp().epoch == latest.stamp().epoch);
-        let until = own.filter_map(Version::revokes_until).max()?;
-        Some((latest.id().key.as_str(), until))
-    })
+    let ids = versions.all_of_kind(SERVICE).map(Version::id);
+    ids.filter_map(|id| Some((id.key.as_str(), find_revocation(versions, id)?)))
+}
+
+/// Searches the history, because a version may have lost to a concurrent one. Earlier epochs are left out, because a restore
+/// may have copied them from another cluster.
+fn find_revocation(versions: &Versions, id: &Id) -> Option<TicketTime> {
+    let epoch = versions.latest(id)?.stamp().epoch;
+    let history = versions.history(id).iter();
+    let own = history.filter(|version| version.stamp().epoch == epoch);
+    own.filter_map(Version::revokes_until).max()
 }
 
 impl Documents {
-    /// Sets the check for service definitions. Later calls have no effect.
-    pub fn set_reenabling_check(&self, check: ReenablingCheck) {
-        self.0.reenabling_check.get_or_init(|| check);
+    /// Does the waiting of [`Self::prepare_transitions`] before the write lock is taken. Logins need that lock for consents
+    /// and second factors.
+    pub(super) async fn delay_reenabling(&self, changes: &[Change]) -> Result<(), ChangeRefusal> {
+        let mut edits = self.list_edits(changes);
+        edits.retain(|(previous, _)| !self.remaining_delay(previous).is_zero());
+        self.classify_and_wait(edits).await.map(drop)
     }
 
-    /// Adds a revocation to those of the new versions that need one.
+    /// Finds the transitions, and waits until each service to enable has been disabled for twice the clock skew.
+    pub(super) async fn prepare_transitions(
+        &self,
+        changes: &[Change],
+    ) -> Result<Transitions, ChangeRefusal> {
+        self.classify_and_wait(self.list_edits(changes)).await
+    }
+
+    /// Adds revocations to new versions. Each inherits that of its history, which is pruned.
     ///
-    /// Tokens carry the ticket time of the node that issued them. The revocation must be later than every old token and earlier
-    /// than every new one, by any node's clock. So this waits until the service has been disabled for twice the clock skew, and
-    /// revokes up to one skew before the present.
-    pub(super) async fn add_revocations(
+    /// Tokens carry the ticket time of the node that issued them. A revocation must be later than every old token and earlier
+    /// than every new one by any node's clock, so it keeps a distance of one clock skew from the transition.
+    pub(super) fn add_revocations(
         &self,
         mut versions: Vec<Version>,
+        transitions: &Transitions,
     ) -> Result<Vec<Version>, ChangeRefusal> {
-        let reenabling = self.find_reenabling(&versions).await?;
-        let disabled_at = reenabling.iter().map(|(_, previous)| previous.stamp().ms);
-        let Some(disabled_at) = disabled_at.max() else {
-            return Ok(versions);
-        };
-        let disabled_ms = self.0.handle.date_now().saturating_sub(disabled_at);
-        let wait_ms = (2 * CLOCK_SKEW_MS).saturating_sub(disabled_ms);
-        tokio::time::sleep(Duration::from_millis(wait_ms)).await;
-        let until = self.0.handle.now().saturating_sub(CLOCK_SKEW_MS);
-        for (index, _) in reenabling {
-            versions[index] = versions[index].with_revocation(until)?;
+        let (stored, now) = (self.0.versions.read(), self.0.handle.now());
+        for version in &mut versions {
+            let transition = transitions.0.get(version.id());
+            let own = transition.map(|transition| match transition {
+                ServiceTransition::Disable => now.saturating_add(CLOCK_SKEW_MS),
+                ServiceTransition::Reenable => now.saturating_sub(CLOCK_SKEW_MS),
+            });
+            if let Some(until) = own.max(find_revocation(&stored, version.id())) {
+                *version = version.with_revocation(until)?;
+            }
         }
         Ok(versions)
     }
 
-    /// Returns the index of each version that enables a service again, and the version that it replaces.
-    async fn find_reenabling(
+    /// Pairs each change of an existing or deleted service with the version that it replaces.
+    fn list_edits(&self, changes: &[Change]) -> Vec<(Version, Change)> {
+        let versions = self.0.versions.read();
+        let services = changes.iter().filter(|change| change.id.kind == SERVICE);
+        services
+            .filter_map(|change| Some((versions.latest(&change.id)?.clone(), change.clone())))
+            .collect()
+    }
+
+    fn remaining_delay(&self, disabling: &Version) -> Duration {
+        let disabled_ms = self
+            .0
+            .handle
+            .date_now()
+            .saturating_sub(disabling.stamp().ms);
+        Duration::from_millis((2 * CLOCK_SKEW_MS).saturating_sub(disabled_ms))
+    }
+
+    async fn classify_and_wait(
         &self,
-        versions: &[Version],
-    ) -> Result<Vec<(usize, Version)>, ChangeRefusal> {
-        let mut edits = Vec::new();
-        for (index, version) in versions.iter().enumerate() {
-            if version.id().kind == SERVICE
-                && let Some(previous) = self.0.versions.read().latest(version.id())
-            {
-                edits.push((index, previous.clone(), version.clone()));
-            }
+        edits: Vec<(Version, Change)>,
+    ) -> Result<Transitions, ChangeRefusal> {
+        let mut transitions = Transitions::default();
+        if edits.is_empty() {
+            return Ok(transitions);
         }
-        let check = self.0.reenabling_check.get();
-        let Some(check) = check.filter(|_| !edits.is_empty()).cloned() else {
-            return Ok(Vec::new());
-        };
+        let check = Arc::clone(&self.0.transition_check);
         // An import can have thousands of definitions, which the check parses.
-        let checking = tokio::task::spawn_blocking(move || {
-            let edits = edits.into_iter();
-            edits
-                .filter(|(_, previous, next)| check(previous, next))
-                .map(|(index, previous, _)| (index, previous))
-                .collect()
+        let found = tokio::task::spawn_blocking(move || {
+            let classify = |(previous, change)| Some((check(&previous, &change)?, previous));
+            Vec::from_iter(edits.into_iter().filter_map(classify))
         });
-        let found = checking.await;
-        found.map_err(|error| ChangeRefusal::Wrong(error.to_string()))
+        let found = found.await;
+        let mut delay = Duration::ZERO;
+        for (transition, previous) in
+            found.map_err(|error| ChangeRefusal::Wrong(error.to_string()))?
+        {
+            if transition == ServiceTransition::Reenable {
+                delay = delay.max(self.remaining_delay(&previous));
+            }
+            transitions.0.insert(previous.id().clone(), transition);
+        }
+        tokio::time::sleep(delay).await;
+        Ok(transitions)
     }
 }

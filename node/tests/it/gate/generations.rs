@@ -1,5 +1,9 @@
 //! Rule 7 holds whatever the nodes observe: their ticket times differ, and a node may miss a version.
 
+use castor_cluster::documents::SERVICE;
+use castor_documents::Id;
+use serde_json::Value;
+
 use super::logins::Entry;
 use super::outputs::Outcome;
 use super::table::{Login, Output};
@@ -13,7 +17,7 @@ const OUTPUTS: [Output; 4] = [
 ];
 
 /// Each node dates what it observes this far in the past.
-async fn check_revocation(lag_ms: u64) {
+async fn start_with_lag(lag_ms: u64) -> World {
     let world = World::start().await;
     for node in world.nodes() {
         let tickets = node.tickets.clone();
@@ -21,6 +25,17 @@ async fn check_revocation(lag_ms: u64) {
             .services
             .watch_generations(move || tickets.now().saturating_sub(lag_ms));
     }
+    world
+}
+
+fn is_revoked_everywhere(world: &World, service: &Value, issued_at: u64) -> bool {
+    let id = service["id"].as_i64().unwrap();
+    let mut nodes = world.nodes().iter();
+    nodes.all(|node| node.sso.services.generations.has_ended(id, issued_at))
+}
+
+async fn check_revocation(lag_ms: u64) {
+    let world = start_with_lag(lag_ms).await;
     let mut user = world
         .log_in("user", Login::Password, &Entry::operator())
         .await;
@@ -76,4 +91,42 @@ async fn an_edit_revokes_nothing() {
     for node in world.nodes() {
         assert_eq!(node.sso.services.generations.ends().len(), 0);
     }
+}
+
+/// A concurrent edit, or a node of release 0.2, enables a service without a revocation.
+#[tokio::test]
+async fn the_disabling_version_revokes_tokens_by_itself() {
+    let world = start_with_lag(u64::MAX).await;
+    let (client, proxy) = (Service::Open.client(), proxy_service());
+    let issued_at = world.nodes()[0].tickets.now();
+    world.disable(&client).await;
+    world.delete(&proxy).await;
+    assert!(is_revoked_everywhere(&world, &client, issued_at));
+    assert!(is_revoked_everywhere(&world, &proxy, issued_at));
+}
+
+#[tokio::test]
+async fn a_proxy_that_is_enabled_in_two_steps_keeps_its_revocation() {
+    let world = start_with_lag(u64::MAX).await;
+    let proxy = proxy_service();
+    let mut plain = proxy.clone();
+    plain.as_object_mut().unwrap().remove("proxyPolicy");
+    world.disable(&proxy).await;
+    // A partitioned node goes on issuing tickets.
+    world.let_pass(1_100).await;
+    let issued_at = world.nodes()[0].tickets.now();
+    world.let_pass(1_100).await;
+    world.put(&plain).await;
+    world.put(&proxy).await;
+    assert!(is_revoked_everywhere(&world, &proxy, issued_at));
+
+    let documents = world.nodes()[0].documents.as_ref().unwrap();
+    let id = Id::new(SERVICE, proxy["id"].to_string());
+    let until = documents
+        .versions()
+        .read()
+        .latest(&id)
+        .unwrap()
+        .revokes_until();
+    assert!(until >= Some(issued_at), "it must outlast the history");
 }
