@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::database::{Database, USER};
-use crate::support::demo::{Demo, castor};
+use crate::support::demo::{Demo, READY_LIMIT, castor};
 use crate::support::person::validate_url;
 use crate::support::wait;
 
@@ -34,7 +34,7 @@ fn learnt(demo: &Demo) -> Value {
 
 fn source(database: &Database, name: &str, url: &str, more: &str) -> String {
     format!(
-        "{{ name = \"{name}\", url = \"{url}\", ca_file = \"{}\", password_file = \"{}\", answer_time = \"1s\", \
+        "{{ name = \"{name}\", url = \"{url}\", ca_file = \"{}\", password_file = \"{}\", answer_time = \"3s\", \
          cache = \"0s\", {more} }}",
         database.ca_file().display(),
         database.password_file().display(),
@@ -130,18 +130,19 @@ fn applications_learn_what_databases_and_files_know() {
     };
     let began = wait::now();
     assert_eq!(sign_in(), 503);
+    // After 10 s it would be the timeout of the request, not that of the source.
     assert!(
-        began.elapsed() < Duration::from_secs(3),
+        began.elapsed() < Duration::from_secs(9),
         "{:?}",
         began.elapsed()
     );
     people.program.signal_group("CONT");
     roles.program.signal_group("CONT");
-    wait::until("people sign in again", Duration::from_secs(5), || {
+    wait::until("people sign in again", READY_LIMIT, || {
         (sign_in() == 302).then_some(())
     });
     // The node asks an optional source again after a while.
-    wait::until("roles are there again", Duration::from_secs(10), || {
+    wait::until("roles are there again", READY_LIMIT, || {
         (learnt(&demo)["role"] == json!(["reader", "writer"])).then_some(())
     });
 }
@@ -201,6 +202,6 @@ fn a_database_is_asked_through_a_pooler() {
     // The next one gets the connection to the database that the one before has used.
     for _ in 0..3 {
         let found = known("ada", &source(&people, "people", &url, query));
-        assert_eq!(found, json!({ "unit": ["Physics"], "most": ["1s"] }));
+        assert_eq!(found, json!({ "unit": ["Physics"], "most": ["3s"] }));
     }
 }

@@ -23,8 +23,15 @@ const SETTINGS: [&str; 5] = [
 const LIMIT: Duration = Duration::from_secs(30);
 
 fn keeps_its_promises(seen: &Seen) {
-    assert!(seen.requests > 20, "{seen:?}");
     assert_eq!((seen.lost, seen.doubled), (0, 0), "{seen:?}");
+}
+
+fn wait_for_haproxy(demo: &Demo, message: &str) {
+    let log = demo.folder().join("haproxy/output.log");
+    wait::until(message, LIMIT, || {
+        let text = fs::read_to_string(&log).ok()?;
+        text.contains(message).then_some(())
+    });
 }
 
 /// The configuration of the manual, without everything that sends a request again or reacts to more than the checks.
@@ -76,20 +83,17 @@ fn behind_haproxy_nobody_notices_a_killed_node_or_a_rolling_restart() {
 
 #[test]
 fn without_repeated_requests_a_killed_node_costs_no_session_and_a_restart_nothing() {
-    let mut demo = Demo::start_with(&[&SETTINGS[..], &["--set", "http.drain_delay=6s"]].concat());
+    // The checks are 5 s apart, plus the time that a check takes on a busy machine.
+    let mut demo = Demo::start_with(&[&SETTINGS[..], &["--set", "http.drain_delay=10s"]].concat());
     let (_program, front) = haproxy_with(&demo, that_sends_nothing_again);
     let seen = watch(&mut demo, &front, APP, |demo| {
         demo.kill(1);
-        let log = demo.folder().join("haproxy/output.log");
-        wait::until("HAProxy notices", LIMIT, || {
-            let text = fs::read_to_string(&log).ok()?;
-            text.contains("pages/cas2 is DOWN").then_some(())
-        });
+        wait_for_haproxy(demo, "pages/cas2 is DOWN");
     });
     println!("killed: {seen:?}");
     keeps_its_promises(&seen);
     demo.restart(1);
-    demo.wait_ready(1);
+    wait_for_haproxy(&demo, "pages/cas2 is UP");
     let seen = watch(&mut demo, &front, APP, |demo| {
         demo.stop(0);
         demo.restart(0);

@@ -33,7 +33,12 @@ fn signed_in_at(demo: &Demo, node: usize, person: &mut Person) -> f64 {
 fn a_step_that_all_hosts_make_ends_no_session_and_every_node_tells_the_right_time() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("clock");
-    let set = |seconds: &str| std::fs::write(&file, seconds).expect("the clock is set");
+    // The nodes read the file all the time, so they must never find it empty.
+    let set = |seconds: &str| {
+        let next = file.with_extension("next");
+        std::fs::write(&next, seconds).expect("a writable folder");
+        std::fs::rename(&next, &file).expect("the clock is set");
+    };
     set("-3600\n");
     let mut demo = Demo::start_by_clock(&file);
     let mut person = demo.person();

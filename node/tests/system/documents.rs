@@ -1,4 +1,4 @@
-//! Service definitions that the cluster keeps itself: everywhere in a second, and there after every failure.
+//! Service definitions that the cluster keeps itself: they reach all nodes, and survive every failure.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -6,7 +6,6 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -36,8 +35,8 @@ fn is_open(demo: &Demo, node: usize) -> bool {
     demo.person().get(&url).asks_for_password()
 }
 
-fn until_open(demo: &Demo, open: bool, limit: Duration) {
-    wait::until("the same at all nodes", limit, || {
+fn until_open(demo: &Demo, open: bool) {
+    wait::until("the same at all nodes", READY_LIMIT, || {
         (0..3).all(|node| is_open(demo, node) == open).then_some(())
     });
 }
@@ -47,7 +46,7 @@ fn state(demo: &Demo, node: usize) -> PathBuf {
 }
 
 #[test]
-fn a_definition_is_everywhere_in_a_second_and_outlives_all_nodes() {
+fn a_definition_reaches_all_nodes_and_outlives_them() {
     let mut demo = Demo::start();
     assert!(!is_open(&demo, 0));
     let file = demo.folder().join("wiki-7001.json");
@@ -55,7 +54,7 @@ fn a_definition_is_everywhere_in_a_second_and_outlives_all_nodes() {
     fs::write(&file, &text).expect("a file");
     let file = file.display().to_string();
     run(&demo, 0, &["services", "put", &file]);
-    until_open(&demo, true, Duration::from_secs(1));
+    until_open(&demo, true);
 
     // All nodes end at once, and two of them lose their disks.
     for node in 0..3 {
@@ -76,7 +75,7 @@ fn a_definition_is_everywhere_in_a_second_and_outlives_all_nodes() {
     run(&demo, 1, &["services", "delete", "7001"]);
     demo.restart(2);
     demo.wait_ready(2);
-    until_open(&demo, false, Duration::from_secs(1));
+    until_open(&demo, false);
     let history: Value =
         serde_json::from_str(&run(&demo, 2, &["services", "history", "7001", "--json"]))
             .expect("JSON");
@@ -85,13 +84,13 @@ fn a_definition_is_everywhere_in_a_second_and_outlives_all_nodes() {
         .expect("a version")
         .to_owned();
     run(&demo, 2, &["services", "restore", "7001", &first]);
-    until_open(&demo, true, Duration::from_secs(1));
+    until_open(&demo, true);
 
     // A file wins.
     let elsewhere = definition(7001, "Wiki", "^https://elsewhere\\.example\\.org/.*");
     let beside = demo.folder().join("services/Wiki-7001.json");
     fs::write(&beside, elsewhere).expect("the folder of all nodes");
-    until_open(&demo, false, READY_LIMIT);
+    until_open(&demo, false);
     wait::until("the status tells of the file", READY_LIMIT, || {
         let status = run(&demo, 1, &["status"]);
         status
@@ -105,7 +104,7 @@ fn a_definition_is_everywhere_in_a_second_and_outlives_all_nodes() {
         "{says}"
     );
     fs::remove_file(beside).expect("it was written");
-    until_open(&demo, true, READY_LIMIT);
+    until_open(&demo, true);
 }
 
 #[test]

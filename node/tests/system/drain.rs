@@ -3,7 +3,6 @@
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::process::Stdio;
-use std::time::Duration;
 
 use crate::support::demo::{Demo, READY_LIMIT, START_LIMIT, castor, signal};
 use crate::support::person::{login_url, validate_url};
@@ -13,7 +12,7 @@ const APP: &str = "http://127.0.0.1:8001/drain";
 
 #[test]
 fn a_draining_node_finishes_what_was_begun_and_takes_nothing_new() {
-    let demo = Demo::start_with(&["--set", "http.drain_delay=3s"]);
+    let demo = Demo::start_with(&["--set", "http.drain_delay=6s"]);
     let cluster = &demo.cluster;
     let node = cluster.nodes[0].url.clone();
     let mut person = demo.person();
@@ -105,7 +104,7 @@ fn an_interrupted_demo_leaves_no_process() {
     let status = demo.interrupt();
     assert!(status.success(), "{status}");
     for pid in nodes {
-        wait::until("the node is gone", Duration::from_secs(5), || {
+        wait::until("the node is gone", READY_LIMIT, || {
             (!std::path::Path::new(&format!("/proc/{pid}")).exists()).then_some(())
         });
     }

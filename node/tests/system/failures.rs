@@ -55,16 +55,15 @@ fn a_restarted_node_fills_itself_and_alone_keeps_every_session() {
     assert!(sessions >= 5.0, "ready with {sessions} tickets");
     demo.kill(0);
     demo.kill(2);
-    // Tickets may be refused for up to three seconds after the loss.
+    // Tickets may be refused until the survivor has noticed the loss.
     let survivor = demo.cluster.nodes[1].url.clone();
-    wait::until(
-        "the last node signs people in",
-        Duration::from_secs(3),
-        || {
-            let answer = demo.person().try_get(&login_url(&survivor, APP)).ok()?;
-            answer.asks_for_password().then_some(())
-        },
-    );
+    wait::until("the last node issues tickets", READY_LIMIT, || {
+        let answer = people[0].try_get(&login_url(&survivor, APP)).ok()?;
+        assert!(!answer.asks_for_password(), "the session is lost");
+        let ticket = (answer.status == 302).then(|| answer.ticket())?;
+        let answer = demo.person().get(&validate_url(&survivor, APP, &ticket));
+        (answer.status == 200).then_some(())
+    });
     for person in &mut people {
         single_sign_on_works(&demo, person);
     }
@@ -144,6 +143,10 @@ fn a_killed_node_is_dead_in_the_status_before_its_links_run_out_and_a_short_paus
     let mut demo = Demo::start();
     for gone in 0..3 {
         let others = [(gone + 1) % 3, (gone + 2) % 3];
+        wait::until("both others see it", READY_LIMIT, || {
+            let mut states = others.into_iter().map(|by| state_of(&demo, gone, by));
+            states.all(|state| state == "ready").then_some(())
+        });
         let paused = demo.cluster.nodes[gone].pid;
         signal("STOP", paused);
         let suspected = wait::poll(Duration::from_secs(1), || {

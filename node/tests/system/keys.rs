@@ -121,8 +121,10 @@ fn change_keys() -> Demo {
     }
     let url = demo.cluster.nodes[1].url.clone();
     assert!(early.get(&login_url(&url, APP)).asks_for_password());
-    let left = run(&demo, 2, &["sessions", "list"]);
-    assert_eq!(left["sessions"].as_array().map(Vec::len), Some(0), "{left}");
+    wait::until("no session is left", READY_LIMIT, || {
+        let left = run(&demo, 2, &["sessions", "list"]);
+        left["sessions"].as_array()?.is_empty().then_some(())
+    });
     demo
 }
 

@@ -2,7 +2,6 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
 
 use serde_json::Value;
 
@@ -167,10 +166,11 @@ fn the_lag_inside_is_the_lag_outside() {
         });
         let mut seen = Seen::default();
         let before = (acks("sum"), acks("count"));
-        wait::until("enough batches have arrived", READY_LIMIT, || {
+        wait::until("enough batches have arrived", 4 * READY_LIMIT, || {
             seen.look(&demo);
-            let lost = 2 * seen.blind.len();
-            (seen.applied.len() > BATCHES + lost).then_some(())
+            let intervals = seen.applied.windows(2);
+            let observed = intervals.filter(|pair| seen.looked(pair[0].at, pair[1].at));
+            (observed.count() >= BATCHES).then_some(())
         });
         let after = (acks("sum"), acks("count"));
         (seen, (after.0 - before.0) / (after.1 - before.1) * 1000.0)
@@ -199,19 +199,22 @@ fn the_lag_to_a_stopped_node_grows_with_time_and_ends_when_it_is_back() {
     signal("STOP", stopped);
     let node = demo.cluster.nodes[0].url.clone();
     demo.person().sign_in(&demo.cluster, &node, APP);
-    let mut samples: Vec<(f64, f64)> = Vec::new();
-    let grown = wait::poll(Duration::from_secs(10), || {
+    // A lag that grows with time has one start. Each scrape gives an interval for it, however long the scrape takes.
+    let (mut earliest, mut latest) = (f64::MIN, f64::MAX);
+    let grown = wait::poll(READY_LIMIT, || {
         let before = wait::wall_ms();
-        let lag = lag();
-        samples.push((f64::midpoint(before, wait::wall_ms()), lag * 1000.0));
-        (lag >= 6.0).then_some(())
+        let lag_ms = lag() * 1000.0;
+        earliest = earliest.max(before - lag_ms);
+        latest = latest.min(wait::wall_ms() - lag_ms);
+        (lag_ms >= 6000.0).then_some(())
     });
     signal("CONT", stopped);
-    assert!(grown.is_some(), "{samples:?}");
-    let (begun, first) = samples[0];
-    for (moment, lag) in &samples {
-        agree("growth", lag - first, moment - begun);
-    }
+    assert!(grown.is_some(), "the lag is {} s", lag());
+    assert!(
+        earliest <= latest + 60.0,
+        "off by {} ms in 6 s",
+        earliest - latest
+    );
     wait::until("the lag is over", READY_LIMIT, || {
         (lag() == 0.0).then_some(())
     });

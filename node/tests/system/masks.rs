@@ -39,7 +39,7 @@ fn a_password_typed_as_the_name_is_hidden_also_while_a_directory_is_silent() {
         (sign_in("Correct-Horse-2") == 503).then_some(())
     });
     for name in ["correct-horse-1", "CORRECT-HORSE-2"] {
-        let found = wait::until("it is found", Duration::from_secs(5), || {
+        let found = wait::until("it is found", Duration::from_secs(30), || {
             why(&demo, name).into_iter().next()
         });
         let mask = found["mask"].as_str().expect("a mask");

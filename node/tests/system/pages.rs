@@ -5,7 +5,7 @@ use std::iter;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::demo::Demo;
+use crate::support::demo::{Demo, READY_LIMIT};
 use crate::support::person::login_url;
 use crate::support::wait;
 use crate::support::webdriver::{Browser, ENTER, Look, TAB};
@@ -44,14 +44,14 @@ pub(crate) fn picture(browser: &Browser, name: &str) {
 /// Waits until the browser shows a page whose URL starts with `address`.
 pub(crate) fn arrives(browser: &Browser, address: &str) {
     let there = || browser.url().starts_with(address).then_some(());
-    wait::until(address, Duration::from_secs(10), there);
+    wait::until(address, READY_LIMIT, there);
 }
 
 /// Checks that the page needs no horizontal scrolling. Right after loading, a page has the width of a large screen
 /// until the browser has read its viewport.
 pub(crate) fn fits(browser: &Browser, look: &Look, name: &str) {
     let wanted = format!("{name} fits on {}", look.width);
-    wait::until(&wanted, Duration::from_secs(5), || {
+    wait::until(&wanted, READY_LIMIT, || {
         let layout = browser.layout();
         let width = layout["cssContentSize"]["width"].as_f64();
         (width.expect("a width") <= f64::from(look.width)).then_some(())
@@ -78,10 +78,16 @@ fn pages_fit_desk_and_hand() {
         browser.type_into("input[name=username]", &cluster.username);
         browser.type_into("input[name=password]", &cluster.wrong_password);
         browser.click("button[type=submit]");
+        wait::until("the error is shown", READY_LIMIT, || {
+            browser.source().contains("id=\"failure\"").then_some(())
+        });
         see("wrong-password");
         assert!(browser.source().contains("password"), "the form again");
         browser.type_into("input[name=password]", &cluster.password);
         browser.click("button[type=submit]");
+        wait::until("the form is gone", READY_LIMIT, || {
+            (!browser.source().contains("name=\"password\"")).then_some(())
+        });
         see("signed-in");
         use_a_key(&browser, &cluster.front, owner, &see);
         browser.go(&format!("{}/logout", cluster.front));

@@ -108,6 +108,7 @@ fn both_sides_of_a_partition_keep_their_users_and_name_the_missing_nodes() {
 
     relays.isolate(None);
     wait_for_primary_port(&demo, 2, true);
+    (0..3).for_each(|node| wait_for(&demo, node, "complete"));
     here.next_ticket(&nodes[2].url, APP);
     there.next_ticket(&nodes[0].url, APP);
 }

@@ -130,6 +130,8 @@ fn the_last_node_serves(demo: &mut Demo, front: &str) -> Vec<String> {
     let session = session.header("location").rsplit('/').next();
     let session = format!("{front}/v1/tickets/{}", session.expect("a session"));
     let mut tickets: Vec<String> = (0..12).map(|_| person.next_ticket(front, APP)).collect();
+    // Otherwise the last two nodes could take over the tickets between the kills.
+    (0..2).for_each(|node| signal("STOP", demo.cluster.nodes[node].pid));
     demo.kill(0);
     demo.kill(1);
     let here = &*demo;

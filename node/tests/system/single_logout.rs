@@ -77,7 +77,9 @@ fn applications_are_told_by_the_node_that_took_the_logout_or_ended_the_session()
         (posted(&application).len() == 2).then_some(())
     });
     assert!(told_of(&posted(&application)[1], &second));
-    assert_eq!(count_told(&demo, 0..3) - before, 2.0);
+    wait::until("both are counted", SURVIVOR, || {
+        (count_told(&demo, 0..3) - before == 2.0).then_some(())
+    });
 }
 
 #[test]

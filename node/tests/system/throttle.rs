@@ -8,7 +8,7 @@ use crate::support::wait;
 
 const SERVICE: &str = "http://127.0.0.1:8000/throttle";
 /// Time within which all nodes know a failure, even on a busy machine.
-const HEARD: Duration = Duration::from_secs(5);
+const HEARD: Duration = Duration::from_secs(30);
 const HERE: &str = "192.0.2.7";
 const ELSEWHERE: &str = "198.51.100.7";
 

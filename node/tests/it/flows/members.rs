@@ -1,7 +1,5 @@
 //! An operator removes a node that will not come back.
 
-use std::cell::RefCell;
-
 use castor_replication::driver::NetEvent;
 use castor_replication::engine::GossipMember;
 use serde_json::Value;
@@ -55,18 +53,14 @@ async fn without_the_last() -> Cluster {
 #[tokio::test]
 async fn a_node_that_is_gone_is_removed_from_all_and_the_record_says_by_whom() {
     let cluster = without_the_last().await;
-    let answer = RefCell::new((0, Value::Null));
-    let is_decided = || async {
-        answer.replace(remove(&cluster, 0, "node=n3").await);
-        answer.borrow().0 != 409
-    };
-    eventually("the node is found dead", is_decided).await;
-    let (code, answer) = answer.into_inner();
+    let try_remove =
+        async || Some(remove(&cluster, 0, "node=n3").await).filter(|(code, _)| *code != 409);
+    let (code, answer) = eventually("the node is found dead", try_remove).await;
     let incarnation = cluster.nodes[2].member.incarnation.to_string();
     assert_eq!((code, &answer["removed"]), (200, &"n3".into()), "{answer}");
     assert_eq!(answer["incarnation"], incarnation);
     assert!(!knows(&cluster, 0, 2).await);
-    let is_told = || async { !knows(&cluster, 1, 2).await };
+    let is_told = async || (!knows(&cluster, 1, 2).await).then_some(());
     eventually("the other node is told", is_told).await;
     assert!(knows(&cluster, 0, 1).await && knows(&cluster, 1, 0).await);
 

@@ -245,10 +245,10 @@ impl Stage {
 
     /// Waits until a node signs.
     async fn knows_key(&self, node: usize) {
-        let has_key = || async {
+        let has_key = async || {
             let mut browser = Browser::new();
             let keys = browser.get(self.router(node), "/cas/oidc/jwks").await;
-            keys.body.contains("\"test\"")
+            keys.body.contains("\"test\"").then_some(())
         };
         eventually("the node has a key", has_key).await;
     }

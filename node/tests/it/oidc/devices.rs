@@ -7,6 +7,7 @@ use castor_services::RegisteredService;
 use serde_json::Value;
 
 use super::application::{App, NOTES, SCREEN, Stage, TOKEN, granted, refused, text};
+use crate::util::cluster::eventually;
 use crate::util::{Answer, Browser};
 
 const BEGIN: &str = "/cas/oidc/deviceAuthorization";
@@ -49,16 +50,12 @@ impl Stage {
     async fn answer(&self, person: &mut Browser, node: usize, page: &Answer, say: &str) -> Answer {
         let execution = page.execution();
         let fields = [("execution", &*execution), ("_eventId", say)];
-        let mut answer = self.post(node, person, PAGE, &fields).await;
         // After a partition the nodes cannot decide until they have noticed it. The page asks the user to try again.
-        for _ in 0..600 {
-            if answer.status != StatusCode::SERVICE_UNAVAILABLE {
-                break;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-            answer = self.post(node, person, PAGE, &fields).await;
-        }
-        answer
+        let submit = async || {
+            let answer = self.post(node, person, PAGE, &fields).await;
+            (answer.status != StatusCode::SERVICE_UNAVAILABLE).then_some(answer)
+        };
+        eventually("the nodes decide", submit).await
     }
 }
 

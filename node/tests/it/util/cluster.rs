@@ -308,7 +308,7 @@ impl Cluster {
         }
     }
 
-    /// Waits for a condition, at most ten seconds.
+    /// Waits for a condition, as [`eventually`] does.
     pub(crate) async fn until(&self, what: &str, condition: impl Fn() -> bool) {
         until(what, condition).await;
     }
@@ -335,14 +335,14 @@ impl Cluster {
 
 /// Waits for a condition, as [`eventually`] does.
 pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
-    eventually(what, || std::future::ready(condition())).await;
+    eventually(what, async || condition().then_some(())).await;
 }
 
-/// Waits for a condition that needs a request. Gives up after a minute of pauses, which is enough for a busy machine.
-pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) {
+/// Repeats an attempt until it has a result. Gives up after a minute of pauses, which is enough for a busy machine.
+pub(crate) async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     for _ in 0..12_000 {
-        if condition().await {
-            return;
+        if let Some(result) = attempt().await {
+            return result;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }

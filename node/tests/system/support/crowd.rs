@@ -1,10 +1,10 @@
 //! People who sign in and use an application all the time, while a test breaks something. What they see is counted.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::answer::Answer;
-use super::demo::Demo;
+use super::demo::{Demo, START_LIMIT};
 use super::person::{Person, login_url, validate_url};
 use super::wait;
 
@@ -36,9 +36,15 @@ pub(crate) struct Seen {
     pub(crate) doubled: usize,
 }
 
-/// Lets people use `front` while `work` runs.
+/// Runs `work` under load. The load validates some tickets before and after it, however short it is.
 pub(crate) fn watch(demo: &mut Demo, front: &str, app: &str, work: impl FnOnce(&mut Demo)) -> Seen {
-    let done = AtomicBool::new(false);
+    let (done, validated) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let wait_for_validations = || {
+        let wanted = validated.load(Ordering::Relaxed) + 3 * PEOPLE;
+        wait::until("tickets are validated", START_LIMIT, || {
+            (validated.load(Ordering::Relaxed) >= wanted).then_some(())
+        });
+    };
     let crowd: Vec<PersonAtApplication<'_>> = (0..PEOPLE)
         .map(|_| PersonAtApplication {
             person: demo.person(),
@@ -46,6 +52,7 @@ pub(crate) fn watch(demo: &mut Demo, front: &str, app: &str, work: impl FnOnce(&
             front,
             app,
             done: &done,
+            validated: &validated,
             seen: Seen::default(),
         })
         .collect();
@@ -56,7 +63,9 @@ pub(crate) fn watch(demo: &mut Demo, front: &str, app: &str, work: impl FnOnce(&
             .collect();
         // Also after a panic, so that the threads end.
         let _end = Finally(&done);
+        wait_for_validations();
         work(demo);
+        wait_for_validations();
         done.store(true, Ordering::Relaxed);
         let seen = all.into_iter().map(|one| one.join().expect("a result"));
         seen.fold(Seen::default(), |all, one| Seen {
@@ -84,6 +93,7 @@ struct PersonAtApplication<'a> {
     front: &'a str,
     app: &'a str,
     done: &'a AtomicBool,
+    validated: &'a AtomicUsize,
     seen: Seen,
 }
 
@@ -159,5 +169,7 @@ impl PersonAtApplication<'_> {
         let second = self.count("second validation", answer, |answer| answer.status == 200);
         let both = first.is_some() && second.is_some_and(|answer| answer.verdict().is_ok());
         self.seen.doubled += usize::from(both);
+        self.validated
+            .fetch_add(usize::from(first.is_some()), Ordering::Relaxed);
     }
 }
