@@ -31,7 +31,7 @@ const EXAMPLES: &str = "Examples:
 
 Exit codes: 0 nothing was broken, 1 something was, 2 wrong usage or files.";
 
-/// Simulated clusters: the production engine under seeded faults, judged by invariants
+/// Simulated clusters: the replication engine under seeded faults, judged by invariants
 #[derive(Debug, Parser)]
 #[command(name = "castor-sim", version, after_help = EXAMPLES)]
 #[command(args_conflicts_with_subcommands = true)]

@@ -1,4 +1,4 @@
-//! Simulated clusters: the production engine without its driver, in one queue of events.
+//! Simulated clusters: the replication engine without its driver, in one queue of events.
 //!
 //! [`world`] has time, network and processes, and judges nothing; the tests of the engine use it too. A
 //! [`plan`] has everything that a seed determines. [`nemesis`] causes faults, [`workload`] makes the requests

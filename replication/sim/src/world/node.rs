@@ -1,4 +1,4 @@
-//! One simulated process: the production engine with its store.
+//! One simulated process: the replication engine with its store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::Life;
 
 /// A running process.
 pub struct Node {
-    /// The production engine.
+    /// The replication engine.
     pub engine: Engine,
     /// The store that request handlers read.
     pub store: Arc<Store>,
