@@ -223,7 +223,7 @@ bench-redis: ## acknowledged sessions and filling an empty node, beside Redis wi
 
 .PHONY: bench-federation
 bench-federation: ## time and memory that the metadata of a federation with 12,000 entities takes
-	$(CARGO) test --release -p castor-metadata --lib a_large_federation -- --ignored --nocapture
+	$(CARGO) test --release --locked --package castor-metadata --package castor-features --lib a_large_federation -- --ignored --nocapture
 
 .PHONY: bench-cluster
 bench-cluster: ## three nodes behind nginx against the ceiling of the same nginx, logins, and one node alone; 3 minutes
