@@ -89,7 +89,7 @@ impl Site {
             handle: handle.clone(),
             questions: questions.clone(),
             rng: Rng::system(),
-            transition_check: Arc::new(|_, _| None),
+            transition_check: Arc::new(|_| documents::Transitions::new()),
         };
         let documents = Documents::start(parts, &registry).unwrap();
         documents.judge_by(SAML_KEY, Arc::new(judge));

@@ -13,7 +13,8 @@ use castor_cluster::documents::oidc_key;
 use castor_cluster::documents::saml_key::StoredKey;
 use castor_cluster::documents::{
     CONSENT, Change, Documents, GENERATIONS, OIDC_KEY, Parts, SAML_KEY, SAML_METADATA,
-    SECOND_FACTOR, SERVICE, SETTING, ServiceTransition, Stored, list_revocations,
+    SECOND_FACTOR, SERVICE, SETTING, ServiceEdit, ServiceTransition, Stored, Transitions,
+    list_revocations,
 };
 use castor_cluster::questions::Questions;
 use castor_config::Live;
@@ -73,30 +74,36 @@ fn to_definition(version: &Version) -> Option<StoredDefinition> {
     })
 }
 
-/// Decides whether a change revokes the tokens of a service. It does not if a file with the same id takes precedence.
-fn find_transition(
-    services: &ServiceFolder,
-    previous: &Version,
-    change: &Change,
-) -> Option<ServiceTransition> {
+/// Finds the edits that revoke the tokens of a service. An edit does not if a file with the same id takes precedence.
+fn find_transitions(services: &ServiceFolder, edits: &[ServiceEdit]) -> Transitions {
+    let classify = |edit: &ServiceEdit| Some((edit.previous.id().clone(), classify_edit(edit)?));
+    let mut transitions: Transitions = edits.iter().filter_map(classify).collect();
+    if !transitions.is_empty() {
+        // A definition may just have been moved into a file. The watcher of the folder reports the errors.
+        let _ = services.reload();
+        let files = services.files();
+        transitions.retain(|id, _| !id.key.parse().is_ok_and(|id| files.contains_key(&id)));
+    }
+    transitions
+}
+
+fn classify_edit(ServiceEdit { previous, content }: &ServiceEdit) -> Option<ServiceTransition> {
     use ServiceState::{Off, WithCredentials, WithoutCredentials};
 
-    let next = change.content.as_deref().map(|text| StoredDefinition {
-        key: change.id.key.clone(),
+    let next = content.as_deref().map(|text| StoredDefinition {
+        key: previous.id().key.clone(),
         text: text.into(),
     });
     let before = ServiceState::parse(to_definition(previous).as_ref());
-    let transition = match (before, ServiceState::parse(next.as_ref())) {
-        (WithCredentials, Off) => ServiceTransition::Disable,
-        (Off, WithCredentials) => ServiceTransition::Reenable,
+    match (before, ServiceState::parse(next.as_ref())) {
+        (WithCredentials, Off) => Some(ServiceTransition::Disable),
+        (Off, WithCredentials) => Some(ServiceTransition::Reenable),
         // It had credentials, and a later edit may allow them again.
-        (Off, WithoutCredentials) if previous.revokes_until().is_some() => {
-            ServiceTransition::Reenable
-        }
-        _ => return None,
-    };
-    let id = change.id.key.parse().ok()?;
-    (!services.files().contains_key(&id)).then_some(transition)
+        (Off, WithoutCredentials) => previous
+            .revokes_until()
+            .map(|_| ServiceTransition::Reenable),
+        _ => None,
+    }
 }
 
 /// Exchanges questions and documents with the other nodes.
@@ -118,9 +125,7 @@ pub(super) fn start(
         handle: handle.clone(),
         questions: questions.clone(),
         rng: rng.clone(),
-        transition_check: Arc::new(move |previous, change| {
-            find_transition(&services, previous, change)
-        }),
+        transition_check: Arc::new(move |edits| find_transitions(&services, edits)),
     };
     let documents = Documents::start(parts, metrics.registry());
     Ok((questions, documents.map_err(AppError::metrics)?))

@@ -43,7 +43,9 @@ use name_ids::NAME_IDS;
 use secrets::{DATA_KEY, Vault};
 
 pub use restore::{Naming, Restore};
-pub use revocation::{ServiceTransition, TransitionCheck, list_revocations};
+pub use revocation::{
+    ServiceEdit, ServiceTransition, TransitionCheck, Transitions, list_revocations,
+};
 pub use secrets::{
     CONSENT, OIDC_KEY, SAML_KEY, SAML_METADATA, SECOND_FACTOR, is_data_key, is_secret, unopened,
 };
@@ -374,13 +376,13 @@ impl Documents {
         self.delay_reenabling(&changes).await?;
         let _writing = self.0.writing.lock().await;
         self.ready()?;
+        let transitions = self.prepare_transitions(&changes).await?;
         let changes = self.that_differ(changes)?;
         if changes.is_empty() {
             return Ok(Saved::default());
         }
         let changes = self.seal(changes).await?;
         let notes = self.judged(&changes).await?;
-        let transitions = self.prepare_transitions(&changes).await?;
         let versions = self.add_revocations(self.new_versions(changes, by)?, &transitions)?;
         let written = self.write(versions).await?;
         let (nodes, missing) = self.give(&written.new).await;

@@ -284,8 +284,11 @@ impl Documents {
         let (same, other): (Vec<&Version>, Vec<&Version>) = wanted.values().partition(|version| {
             stored.latest(version.id()).and_then(Version::content) == version.content()
         });
-        let is_merged =
-            |version: &&Version| version.content().is_some() && brought.contains(version.id());
+        // A deletion needs a new epoch if it has a revocation, whose ticket time may be that of another cluster.
+        let is_merged = |version: &&Version| {
+            (version.content().is_some() || version.revokes_until().is_some())
+                && brought.contains(version.id())
+        };
         let change_to = |version: &Version| change(version.id(), version.content());
         let gone = gone.into_iter().map(|id| change(id, None));
         Plan {

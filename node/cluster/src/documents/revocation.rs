@@ -24,13 +24,20 @@ pub enum ServiceTransition {
     Reenable,
 }
 
-/// Compares the latest version of a definition with a change of it. It may block.
-pub type TransitionCheck =
-    Arc<dyn Fn(&Version, &Change) -> Option<ServiceTransition> + Send + Sync>;
+/// A change of an existing or deleted service.
+#[derive(Debug)]
+pub struct ServiceEdit {
+    /// The version that it replaces.
+    pub previous: Version,
+    /// The new definition; `None` deletes the service.
+    pub content: Option<String>,
+}
 
 /// The transitions in a set of changes.
-#[derive(Default)]
-pub(super) struct Transitions(BTreeMap<Id, ServiceTransition>);
+pub type Transitions = BTreeMap<Id, ServiceTransition>;
+
+/// Finds the transitions among edits. It may block.
+pub type TransitionCheck = Arc<dyn Fn(&[ServiceEdit]) -> Transitions + Send + Sync>;
 
 /// Lists the latest revocation of each service, with the key of the service.
 pub fn list_revocations(versions: &Versions) -> impl Iterator<Item = (&str, TicketTime)> {
@@ -52,7 +59,7 @@ impl Documents {
     /// and second factors.
     pub(super) async fn delay_reenabling(&self, changes: &[Change]) -> Result<(), ChangeRefusal> {
         let mut edits = self.list_edits(changes);
-        edits.retain(|(previous, _)| !self.remaining_delay(previous).is_zero());
+        edits.retain(|edit| !self.remaining_delay(&edit.previous).is_zero());
         self.classify_and_wait(edits).await.map(drop)
     }
 
@@ -75,7 +82,7 @@ impl Documents {
     ) -> Result<Vec<Version>, ChangeRefusal> {
         let (stored, now) = (self.0.versions.read(), self.0.handle.now());
         for version in &mut versions {
-            let transition = transitions.0.get(version.id());
+            let transition = transitions.get(version.id());
             let own = transition.map(|transition| match transition {
                 ServiceTransition::Disable => now.saturating_add(CLOCK_SKEW_MS),
                 ServiceTransition::Reenable => now.saturating_sub(CLOCK_SKEW_MS),
@@ -87,13 +94,17 @@ impl Documents {
         Ok(versions)
     }
 
-    /// Pairs each change of an existing or deleted service with the version that it replaces.
-    fn list_edits(&self, changes: &[Change]) -> Vec<(Version, Change)> {
+    fn list_edits(&self, changes: &[Change]) -> Vec<ServiceEdit> {
         let versions = self.0.versions.read();
+        let to_edit = |change: &Change| {
+            let previous = versions.latest(&change.id)?;
+            (previous.content() != change.content.as_deref()).then(|| ServiceEdit {
+                previous: previous.clone(),
+                content: change.content.clone(),
+            })
+        };
         let services = changes.iter().filter(|change| change.id.kind == SERVICE);
-        services
-            .filter_map(|change| Some((versions.latest(&change.id)?.clone(), change.clone())))
-            .collect()
+        services.filter_map(to_edit).collect()
     }
 
     fn remaining_delay(&self, disabling: &Version) -> Duration {
@@ -107,29 +118,23 @@ impl Documents {
 
     async fn classify_and_wait(
         &self,
-        edits: Vec<(Version, Change)>,
+        edits: Vec<ServiceEdit>,
     ) -> Result<Transitions, ChangeRefusal> {
-        let mut transitions = Transitions::default();
         if edits.is_empty() {
-            return Ok(transitions);
+            return Ok(Transitions::new());
         }
         let check = Arc::clone(&self.0.transition_check);
         // An import can have thousands of definitions, which the check parses.
-        let found = tokio::task::spawn_blocking(move || {
-            let classify = |(previous, change)| Some((check(&previous, &change)?, previous));
-            Vec::from_iter(edits.into_iter().filter_map(classify))
-        });
-        let found = found.await;
-        let mut delay = Duration::ZERO;
-        for (transition, previous) in
-            found.map_err(|error| ChangeRefusal::Wrong(error.to_string()))?
-        {
-            if transition == ServiceTransition::Reenable {
-                delay = delay.max(self.remaining_delay(&previous));
-            }
-            transitions.0.insert(previous.id().clone(), transition);
-        }
-        tokio::time::sleep(delay).await;
+        let checked = tokio::task::spawn_blocking(move || (check(&edits), edits)).await;
+        let (transitions, edits) =
+            checked.map_err(|error| ChangeRefusal::Wrong(error.to_string()))?;
+        let delays = edits
+            .iter()
+            .filter(|edit| {
+                transitions.get(edit.previous.id()) == Some(&ServiceTransition::Reenable)
+            })
+            .map(|edit| self.remaining_delay(&edit.previous));
+        tokio::time::sleep(delays.max().unwrap_or_default()).await;
         Ok(transitions)
     }
 }

@@ -1,7 +1,7 @@
 //! Rule 7 holds whatever the nodes observe: their ticket times differ, and a node may miss a version.
 
-use castor_cluster::documents::SERVICE;
-use castor_documents::Id;
+use castor_cluster::documents::{Change, Restore, SERVICE, Seen, list_revocations};
+use castor_documents::{Id, Stamp, Version};
 use serde_json::Value;
 
 use super::logins::Entry;
@@ -98,7 +98,8 @@ async fn an_edit_revokes_nothing() {
 async fn the_disabling_version_revokes_tokens_by_itself() {
     let world = start_with_lag(u64::MAX).await;
     let (client, proxy) = (Service::Open.client(), proxy_service());
-    let issued_at = world.nodes()[0].tickets.now();
+    // By a node whose clock is ahead.
+    let issued_at = world.nodes()[0].tickets.now() + 1_000;
     world.disable(&client).await;
     world.delete(&proxy).await;
     assert!(is_revoked_everywhere(&world, &client, issued_at));
@@ -106,16 +107,19 @@ async fn the_disabling_version_revokes_tokens_by_itself() {
 }
 
 #[tokio::test]
-async fn a_proxy_that_is_enabled_in_two_steps_keeps_its_revocation() {
+async fn enabling_in_one_step_or_two_revokes_what_was_issued_meanwhile() {
     let world = start_with_lag(u64::MAX).await;
-    let proxy = proxy_service();
+    let (client, proxy) = (Service::Open.client(), proxy_service());
     let mut plain = proxy.clone();
     plain.as_object_mut().unwrap().remove("proxyPolicy");
+    world.disable(&client).await;
     world.disable(&proxy).await;
     // A partitioned node goes on issuing tickets.
     world.let_pass(1_100).await;
     let issued_at = world.nodes()[0].tickets.now();
     world.let_pass(1_100).await;
+    world.put(&client).await;
+    assert!(is_revoked_everywhere(&world, &client, issued_at));
     world.put(&plain).await;
     world.put(&proxy).await;
     assert!(is_revoked_everywhere(&world, &proxy, issued_at));
@@ -129,4 +133,35 @@ async fn a_proxy_that_is_enabled_in_two_steps_keeps_its_revocation() {
         .unwrap()
         .revokes_until();
     assert!(until >= Some(issued_at), "it must outlast the history");
+}
+
+#[tokio::test]
+async fn moving_a_definition_into_a_file_revokes_nothing() {
+    let (world, proxy) = (World::start().await, proxy_service());
+    let node = &world.nodes()[0];
+    let file = node.sso.config.load().services.folder.join("proxy.json");
+    std::fs::write(file, proxy.to_string()).unwrap();
+    let delete = Change {
+        id: Id::new(SERVICE, proxy["id"].to_string()),
+        content: None,
+        seen: Seen::Any,
+    };
+    let documents = node.documents.as_ref().unwrap();
+    let saved = documents.change(vec![delete], "ada").await.unwrap();
+    assert_eq!(saved.versions[0].revokes_until(), None);
+}
+
+#[tokio::test]
+async fn a_restore_takes_no_revocation_from_the_backup() {
+    let world = World::start().await;
+    let node = &world.nodes()[0];
+    let stamp = Stamp::after(None, 0, 1, node.handle.node());
+    let deleted = Version::new(Id::new(SERVICE, "4711"), stamp, None, "ada", None).unwrap();
+    let restore = Restore {
+        versions: vec![deleted.with_revocation(u64::MAX).unwrap()],
+        ..Restore::default()
+    };
+    let documents = node.documents.as_ref().unwrap();
+    documents.restore(restore, "ada").await.unwrap();
+    assert_eq!(list_revocations(&documents.versions().read()).count(), 0);
 }

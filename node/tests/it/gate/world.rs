@@ -7,6 +7,7 @@ use castor_cluster::documents::{Change, OIDC_KEY, SAML_KEY, SERVICE, Seen, oidc_
 use castor_config::Config;
 use castor_documents::Id;
 use castor_ops::outbound::Trust;
+use castor_replication::driver::Readiness;
 use serde_json::{Value, json};
 
 use crate::saml::application::{metadata, now, stored_key};
@@ -275,7 +276,13 @@ impl World {
             content,
             seen: Seen::Any,
         };
-        let documents = self.nodes()[0].documents.as_ref().unwrap();
+        let node = &self.nodes()[0];
+        // A node is unready for a moment after the test has blocked their common thread.
+        until("the node is ready", || {
+            node.handle.readiness() == Readiness::Ready
+        })
+        .await;
+        let documents = node.documents.as_ref().unwrap();
         documents.change(vec![change], "ada").await.unwrap();
     }
 
