@@ -29,17 +29,24 @@ fn plan(operation: Operation, rate: Option<f64>) -> Plan {
     }
 }
 
-async fn measured(
-    defects: &[Defect],
-    operation: Operation,
-    way: Way,
-    rate: Option<f64>,
-) -> Measured {
+async fn start_target(defects: &[Defect], way: Way) -> (Setup, Arc<Target>) {
     let setup = Setup::new(defects).await;
-    let lab = setup.lab();
-    let target: Arc<Target> = Target::cluster(&lab, way, 3).await.unwrap();
-    let plan = plan(operation, rate);
-    load::run(&target, &plan, &Stop::new()).await.unwrap()
+    let target = Target::cluster(&setup.lab(), way, 3).await.unwrap();
+    (setup, target)
+}
+
+/// Doubles the time of a load until it has a wrong answer or enough operations, so that a slow machine does the same work.
+async fn measure(defects: &[Defect], operation: Operation, way: Way, enough: u64) -> Measured {
+    let (_setup, target) = start_target(defects, way).await;
+    let mut plan = plan(operation, None);
+    loop {
+        let measured = load::run(&target, &plan, &Stop::new()).await.unwrap();
+        if measured.tally.wrong() > 0 || measured.operations >= enough {
+            return measured;
+        }
+        plan.time *= 2;
+        assert!(plan.time.as_secs() < 60, "{:?}", measured.tally);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,7 +55,7 @@ async fn an_honest_server_passes_every_operation() {
     let cases = all.flat_map(|operation| [(*operation, Way::Front), (*operation, Way::Nodes)]);
     each(cases, |(operation, way)| async move {
         // On a very busy machine tickets expire, which is no mistake of the server.
-        let measured = measured(&[Defect::TicketsNeverDie], operation, way, None).await;
+        let measured = measure(&[Defect::TicketsNeverDie], operation, way, 1).await;
         assert_eq!(measured.tally.wrong(), 0, "{:?}", measured.tally);
         assert!(measured.operations > 0, "{operation:?} {way:?}");
         assert!(measured.whole.count() >= measured.operations);
@@ -59,7 +66,7 @@ async fn an_honest_server_passes_every_operation() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_sin_is_caught_by_its_rule() {
     each(DEFECTS, |(defect, verdict)| async move {
-        let measured = measured(&[defect], Operation::Pair, Way::Nodes, None).await;
+        let measured = measure(&[defect], Operation::Pair, Way::Nodes, 30).await;
         let count = measured.tally.count(verdict);
         assert!(count > 0, "{defect:?}: {:?}", measured.tally);
     })
@@ -68,10 +75,12 @@ async fn each_sin_is_caught_by_its_rule() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn at_a_rate_as_many_are_done_as_are_due() {
-    let honest = [Defect::TicketsNeverDie];
-    let measured = measured(&honest, Operation::Pair, Way::Front, Some(50.0)).await;
+    let (_setup, target) = start_target(&[Defect::TicketsNeverDie], Way::Front).await;
+    let mut plan = plan(Operation::Pair, Some(10.0));
+    plan.time = Duration::from_secs(2);
+    let measured = load::run(&target, &plan, &Stop::new()).await.unwrap();
     assert_eq!(measured.tally.wrong(), 0, "{:?}", measured.tally);
-    // 20 are due within 400 ms; on a busy machine many are answered later.
+    // 20 are due within 2 s; on a busy machine many are answered later.
     assert!(
         (1..=20).contains(&measured.operations),
         "{}",
@@ -140,7 +149,7 @@ async fn a_server_that_does_not_answer_holds_no_load_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sign_outs_are_measured_without_the_sign_ins_before_them() {
     let began = clock::monotonic();
-    let measured = measured(&[], Operation::Logout, Way::Front, None).await;
+    let measured = measure(&[], Operation::Logout, Way::Front, 1).await;
     let all = clock::since(began);
     assert_eq!(measured.tally.wrong(), 0, "{:?}", measured.tally);
     assert!(measured.operations > 0);

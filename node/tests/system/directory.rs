@@ -120,8 +120,8 @@ fn a_directory_that_is_away_ends_no_session_and_is_found_again() {
     let began = wait::now();
     assert_eq!(sign_in(&demo, &ldap.username, &ldap.password).status, 503);
     assert!(
-        began.elapsed() < Duration::from_secs(9),
-        "the request timed out"
+        began.elapsed() < Duration::from_secs(4),
+        "a refused connection must not wait for answer_time"
     );
     person.next_ticket(&demo.cluster.front, APP);
 

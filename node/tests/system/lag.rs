@@ -196,6 +196,7 @@ fn the_lag_to_a_stopped_node_grows_with_time_and_ends_when_it_is_back() {
     let stopped = demo.cluster.nodes[1].pid;
     let peer = format!("peer=\"{}\"", demo.cluster.nodes[1].name);
     let lag = || demo.metric_of(0, "castor_replication_lag_seconds", &peer);
+    let stopped_at = wait::wall_ms();
     signal("STOP", stopped);
     let node = demo.cluster.nodes[0].url.clone();
     demo.person().sign_in(&demo.cluster, &node, APP);
@@ -210,6 +211,7 @@ fn the_lag_to_a_stopped_node_grows_with_time_and_ends_when_it_is_back() {
     });
     signal("CONT", stopped);
     assert!(grown.is_some(), "the lag is {} s", lag());
+    assert!(latest > stopped_at - 1000.0, "the lag began too early");
     assert!(
         earliest <= latest + 60.0,
         "off by {} ms in 6 s",

@@ -8,10 +8,13 @@ use castor_proto::seal::KeyRing;
 use castor_replication::driver::{NetEvent, NetworkConfig, Transport, fresh_incarnation};
 use castor_replication::engine::Seeds;
 
-use crate::world::{PATIENCE, Process, World, key, name, stream};
+use crate::world::{PATIENCE, POLL_INTERVAL, Process, World, key, name, stream};
+
+/// A silent link times out after 5 s. Whatever happens within this time has not waited for that.
+const BEFORE_IDLE_TIMEOUT: Duration = Duration::from_millis(3_500);
 
 #[test]
-fn a_killed_node_is_back_within_a_second_of_its_return() {
+fn a_killed_node_is_back_before_its_old_links_time_out() {
     let world = World::new("blue");
     let mut nodes = world.cluster(3);
     for _round in 0..3 {
@@ -23,11 +26,11 @@ fn a_killed_node_is_back_within_a_second_of_its_return() {
         let mut back = world.start_at(old.node.as_str(), address, &[seed]);
         let new = back.me.clone();
         for node in &mut nodes {
-            node.until_linked_within(&new, Duration::from_secs(1));
-            back.until_linked_within(&node.me, Duration::from_secs(1));
+            node.until_linked_within(&new, BEFORE_IDLE_TIMEOUT);
+            back.until_linked_within(&node.me, BEFORE_IDLE_TIMEOUT);
         }
         let took = began.elapsed();
-        assert!(took < Duration::from_secs(1), "{took:?}");
+        assert!(took < BEFORE_IDLE_TIMEOUT, "{took:?}");
         for node in &nodes {
             node.network.post(&new, &stream(7)).unwrap();
             assert!(
@@ -40,7 +43,7 @@ fn a_killed_node_is_back_within_a_second_of_its_return() {
 }
 
 #[test]
-fn a_dead_node_is_found_within_two_seconds_and_stays_dead_to_gossip_until_its_return() {
+fn a_dead_node_is_found_by_gossip_before_its_links_time_out() {
     let world = World::new("blue");
     let mut nodes = world.cluster(3);
     let dead = nodes[2].me.clone();
@@ -50,11 +53,11 @@ fn a_dead_node_is_found_within_two_seconds_and_stays_dead_to_gossip_until_its_re
     let began = Instant::now();
     nodes.remove(2).kill();
     for node in &mut nodes {
-        node.until_alive(&dead, false, Duration::from_millis(2_500));
+        node.until_alive(&dead, false, PATIENCE);
     }
     let took = began.elapsed();
     eprintln!("found dead after {took:?}");
-    assert!(took <= Duration::from_secs(2), "{took:?}");
+    assert!(took < BEFORE_IDLE_TIMEOUT, "{took:?}");
 }
 
 #[test]
@@ -85,7 +88,7 @@ fn a_panic_of_the_gossip_library_costs_neither_the_links_nor_the_membership() {
     let end = Instant::now() + PATIENCE;
     while frail.metrics.restarts("gossip") == 0 || generation(&other) <= before {
         assert!(Instant::now() < end, "gossip did not start again");
-        std::thread::yield_now();
+        std::thread::sleep(POLL_INTERVAL);
     }
     frail.expect_none(Duration::from_secs(3), |event| match event {
         NetEvent::Fatal(_) | NetEvent::LinkDown(_) => true,
@@ -136,7 +139,7 @@ fn busy_processors_make_nobody_look_dead() {
                     }
                 }
             }
-            std::thread::yield_now();
+            std::thread::sleep(POLL_INTERVAL);
         }
         busy.store(false, Ordering::Relaxed);
         assert!(suspected.is_empty(), "{suspected:?}");
@@ -227,11 +230,7 @@ fn a_stopped_peer_does_not_disturb_the_others() {
         nodes[0].network.post(&second, &stream(number)).unwrap();
         let sent = Instant::now();
         assert_eq!(nodes[1].messages(&first, 1), [stream(number)]);
-        assert!(
-            sent.elapsed() < Duration::from_secs(1),
-            "{:?}",
-            sent.elapsed()
-        );
+        assert!(sent.elapsed() < BEFORE_IDLE_TIMEOUT, "{:?}", sent.elapsed());
         number += 1;
     }
     drop(thaw);

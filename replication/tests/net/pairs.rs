@@ -21,7 +21,7 @@ use castor_replication::driver::{
 use castor_replication::engine::Upgrade;
 use prometheus::Registry;
 
-use crate::world::{PATIENCE, Process, World, bulk, fast, name, stream};
+use crate::world::{PATIENCE, POLL_INTERVAL, Process, World, bulk, fast, name, stream};
 
 /// A node that speaks wire versions up to this one.
 fn start(
@@ -68,7 +68,7 @@ fn sound(nodes: &mut [Process; 2], connections: usize) {
             since = Instant::now();
         }
         assert!(since < end, "{counts:?} connections, not {connections}");
-        std::thread::yield_now();
+        std::thread::sleep(POLL_INTERVAL);
     }
     for node in [first, second] {
         node.expect_none(Duration::from_millis(1), |event| {
@@ -192,7 +192,7 @@ fn a_node_of_too_new_a_release_stops_only_who_would_start_alone() {
         let end = Instant::now() + PATIENCE;
         while stranger.metrics.rejected_count("version") < refused + enough {
             assert!(Instant::now() < end, "it is called again");
-            std::thread::yield_now();
+            std::thread::sleep(POLL_INTERVAL);
         }
         caller.expect_none(Duration::from_millis(1), is_fatal);
     }

@@ -19,6 +19,8 @@ use tokio::sync::mpsc;
 
 /// Longer than any step here should take, even on a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
+/// Polling without a pause would take a core from the nodes.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(crate) fn name(text: &str) -> NodeName {
     NodeName::parse(text).unwrap()
@@ -251,7 +253,7 @@ impl Process {
                 "{}: not refused for {reason}",
                 self.me.node
             );
-            std::thread::yield_now();
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 

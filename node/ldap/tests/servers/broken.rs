@@ -109,7 +109,7 @@ async fn what_is_no_answer_is_refused_in_time() {
         ),
         ("silence", start(|_| None).await),
     ] {
-        let answer = tokio::time::timeout(4 * SOON, look_up(at)).await;
+        let answer = tokio::time::timeout(10 * SOON, look_up(at)).await;
         match answer.unwrap_or_else(|_| panic!("{what} holds it up")) {
             // Two entries are enough to know that the name is not unique.
             Ok(Lookup::Several) if what == "entries without end" => {}

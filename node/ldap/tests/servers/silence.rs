@@ -127,7 +127,7 @@ async fn a_password_without_an_answer_is_not_sent_again() {
     });
     reached.account = account("cn=castor");
     reached.place.bases = vec!["dc=example".to_owned()];
-    reached.limits.answer = Duration::from_millis(300);
+    reached.limits.answer = ANSWER;
     let directory = Directory::new(reached);
     for attempts in 1..=2 {
         let answer = sign_in(&directory).await;

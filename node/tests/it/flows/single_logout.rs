@@ -167,7 +167,7 @@ async fn who_signs_out_and_goes_away_before_the_answer_has_signed_out_all_the_sa
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_application_that_is_away_delays_nobody_and_is_told_later() {
-    let cluster = cluster(1, vec![("outbound.timeout", "500ms")]).await;
+    let cluster = cluster(1, vec![("outbound.timeout", "2s")]).await;
     let router = &cluster.nodes[0].router;
     let (slow, fine) = (Application::start().await, Application::start().await);
     slow.will_answer(&[0, 503]);

@@ -238,7 +238,12 @@ async fn a_silent_provider_costs_others_nothing() {
     let stage = Stage::with(&[oidc("a", STRANGERS), oidc("silent", STRANGERS)]).await;
     let began = clock::monotonic();
     let mut browser = Browser::new();
-    let waiting = stage.leave(&mut browser, "silent", LOGIN);
+    let waiting = async {
+        (
+            stage.leave(&mut browser, "silent", LOGIN).await,
+            began.elapsed(),
+        )
+    };
     let others = async {
         stage
             .cluster
@@ -264,8 +269,8 @@ async fn a_silent_provider_costs_others_nothing() {
         );
         began.elapsed()
     };
-    let (page, others) = tokio::join!(waiting, others);
-    assert!(others < began.elapsed() && began.elapsed() < Duration::from_secs(5));
+    let ((page, waited), others) = tokio::join!(waiting, others);
+    assert!(others < waited && waited < Duration::from_secs(5));
     assert_refused(&page, "silent does not answer");
     assert!(
         !page.status.is_server_error(),
