@@ -266,16 +266,23 @@ pub(super) async fn follow(
 ) {
     let mut changes = documents.changes();
     documents.caught_up().await;
-    let mut known = (*changes.borrow_and_update(), in_force(&documents));
+    let mut known = (
+        *changes.borrow_and_update(),
+        documents.configuration_digest(),
+    );
     apply(&documents, &live, &reloader).await;
     saml.read().await;
+    documents.mark_applied(known.1);
     // Only now are the definitions those of the cluster.
     super::generations::merge(&documents, &services);
     let clock = handle.clone();
     services.watch_generations(move || clock.now());
     handle.hold_back(false);
     while changes.changed().await.is_ok() {
-        let now = (*changes.borrow_and_update(), in_force(&documents));
+        let now = (
+            *changes.borrow_and_update(),
+            documents.configuration_digest(),
+        );
         let before = std::mem::replace(&mut known, now);
         // New data keys change no digest, and must be used.
         if before.0 != now.0 && before.1 == now.1 {
@@ -283,14 +290,8 @@ pub(super) async fn follow(
         }
         apply(&documents, &live, &reloader).await;
         saml.read().await;
+        documents.mark_applied(known.1);
     }
-}
-
-/// The digest of the documents that this node has to put in force. Second factors, consents and persistent names are read when they
-/// are needed; people change the former all the time, and an import of the latter makes many changes.
-fn in_force(documents: &Documents) -> u128 {
-    let versions = documents.versions().read();
-    versions.digest_without(&[SECOND_FACTOR, CONSENT, NAME_IDS, GENERATIONS])
 }
 
 async fn apply(documents: &Documents, live: &Live, reloader: &Arc<Reloader>) {

@@ -8,6 +8,7 @@
 //! what needs a majority, [`mod@restore`] puts a backup in force, [`mod@secrets`] seals what must not lie open on a disk. [`saml_key`] and
 //! [`name_ids`] have the form of documents that several modules read.
 
+mod applied;
 mod exchange;
 mod most;
 pub mod name_ids;
@@ -238,6 +239,8 @@ struct Inner {
     writing: tokio::sync::Mutex<()>,
     /// The digest of the present versions.
     changed: watch::Sender<u128>,
+    /// See [`Documents::mark_applied`].
+    applied: watch::Sender<Option<u128>>,
     /// Whether this node has what the others had when it started.
     caught_up: watch::Sender<bool>,
     /// The nodes that have had other documents for a while, and their number for Prometheus.
@@ -301,6 +304,7 @@ impl Documents {
             transition_check,
             writing: tokio::sync::Mutex::default(),
             changed: watch::channel(digest).0,
+            applied: watch::channel(None).0,
             caught_up: watch::channel(false).0,
             differing: Mutex::default(),
             differing_nodes,

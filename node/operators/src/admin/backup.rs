@@ -252,6 +252,7 @@ pub(super) async fn restore(
         let saved = documents.restore(restore, &actor.name).await?;
         let what = format!("{} documents changed{asked}", saved.versions.len());
         admin.record(&actor, Action::BackupRestored, what);
+        documents.wait_until_applied().await;
         Ok(saved)
     });
     match restoring.await {

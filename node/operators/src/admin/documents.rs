@@ -47,7 +47,7 @@ impl Admin {
         self.documents.as_ref()
     }
 
-    /// Makes changes in the name of an operator.
+    /// Makes changes in the name of an operator, and waits until this node uses them.
     ///
     /// # Errors
     /// [`ChangeRefusal`].
@@ -73,6 +73,7 @@ impl Admin {
             };
             self.record(actor, action, format!("{key}, version {}", version.stamp()));
         }
+        documents.wait_until_applied().await;
         Ok(saved)
     }
 

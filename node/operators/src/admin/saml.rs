@@ -318,6 +318,7 @@ impl Admin {
             let what = format!("{}, version {}", version.id().key, version.stamp());
             self.record(actor, action, what);
         }
+        documents.wait_until_applied().await;
         Ok(())
     }
 }

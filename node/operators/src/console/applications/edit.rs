@@ -1,7 +1,6 @@
 //! `/console/applications/ID` and `/console/applications/new`: the form of one application, and its text for experts.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::Path;
 use axum::response::Response;
@@ -21,12 +20,9 @@ use super::saml;
 use super::trial::{self, Trial};
 use crate::console::SignedInRequest;
 use castor_api::saml::Application;
-use castor_cluster::documents::{Change, ChangeRefusal, SETTING, Saved};
+use castor_cluster::documents::{Change, ChangeRefusal, Saved};
 use castor_services::{RegisteredService, uploaded};
 use castor_web::pages::ErrorKind;
-
-/// How long a saved definition may take until this node uses it.
-const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) async fn show(Path(id): Path<String>, request: SignedInRequest) -> Response {
     if id == "new" {
@@ -359,37 +355,9 @@ impl SignedInRequest {
         let Some(documents) = admin.cluster_documents().cloned() else {
             return Err(ChangeRefusal::NotReady);
         };
-        let mut in_force = self.site.sso.services.changes();
         // In a task of its own: the record must have the change even if the browser has gone.
         let changing = tokio::spawn(async move { admin.change(&documents, &actor, changes).await });
-        let saved = changing
-            .await
-            .map_err(|error| ChangeRefusal::Wrong(error.to_string()))??;
-        // The next page then shows the change. If this takes long, the page shows what is in force.
-        let arrived = async {
-            while !saved.versions.iter().all(|one| self.is_in_force(one))
-                && in_force.changed().await.is_ok()
-            {}
-        };
-        let _ = tokio::time::timeout(PATIENCE, arrived).await;
-        Ok(saved)
-    }
-
-    /// Whether this node uses a document as it was saved, or the file that counts more.
-    fn is_in_force(&self, version: &Version) -> bool {
-        if version.id().kind == SETTING {
-            let shared = self.site.sso.config.shared();
-            let used = shared.get(&version.id().key);
-            return used.map(|used| used.value.as_str()) == version.content();
-        }
-        let Ok(id) = version.id().key.parse() else {
-            return true;
-        };
-        let snapshot = self.site.sso.services.snapshot();
-        let saved = version
-            .content()
-            .map(|_| trial::harmless(&draft::document(version)));
-        let used = self.site.sso.services.by_id(id);
-        snapshot.file_of(id).is_some() || used.map(|used| used.document.clone()) == saved
+        let saved = changing.await;
+        saved.map_err(|error| ChangeRefusal::Wrong(error.to_string()))?
     }
 }

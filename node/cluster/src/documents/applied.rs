@@ -1,0 +1,29 @@
+//! Tracks which documents this node has applied, so that an operator's next command sees the previous one's change.
+
+use std::time::Duration;
+
+use super::name_ids::NAME_IDS;
+use super::{CONSENT, Documents, GENERATIONS, SECOND_FACTOR};
+
+/// A large import can take longer to load. It is stored by then, so the command succeeds anyway.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Documents {
+    /// The digest of the documents that a node has to apply. The other kinds change often, and are read when they are needed.
+    pub fn configuration_digest(&self) -> u128 {
+        let versions = self.0.versions.read();
+        versions.digest_without(&[SECOND_FACTOR, CONSENT, NAME_IDS, GENERATIONS])
+    }
+
+    /// Records that the documents with this [`Self::configuration_digest`] are in force.
+    pub fn mark_applied(&self, digest: u128) {
+        self.0.applied.send_replace(Some(digest));
+    }
+
+    /// Waits a limited time until all stored documents are in force on this node.
+    pub async fn wait_until_applied(&self) {
+        let mut applied = self.0.applied.subscribe();
+        let current = applied.wait_for(|digest| *digest == Some(self.configuration_digest()));
+        let _ = tokio::time::timeout(APPLY_TIMEOUT, current).await;
+    }
+}
