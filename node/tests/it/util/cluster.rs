@@ -20,7 +20,7 @@ use castor_preflight::Checked;
 use castor_proto::ids::{Member, NodeName};
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::{self, Handle, NetEvent, Parts, Readiness};
-use castor_replication::engine::{GossipMember, Quorum, Tuning};
+use castor_replication::engine::{Connectivity, GossipMember, Quorum, Tuning};
 use castor_saml_idp::Saml;
 use castor_sso::sign_in::Sso;
 use castor_util::clock::Rng;
@@ -194,14 +194,13 @@ impl Cluster {
         }
         let cluster = Self::begin(size, options);
         cluster.gossip().await;
-        cluster
-            .until("all nodes are ready", || {
-                cluster
-                    .nodes
-                    .iter()
-                    .all(|node| node.handle.readiness() == Readiness::Ready)
-            })
-            .await;
+        // A node without seeds is ready at once, before it has heard from its peers.
+        let has_joined = |node: &Node| {
+            node.handle.readiness() == Readiness::Ready
+                && (size == 1 || node.handle.reachability().connectivity == Connectivity::Complete)
+        };
+        let all_have_joined = || cluster.nodes.iter().all(has_joined);
+        until("all nodes are ready and linked", all_have_joined).await;
         cluster.gossip().await;
         cluster
     }
