@@ -18,9 +18,10 @@ use castor_oidc_provider::Oidc;
 use castor_ops::metrics::Metrics;
 use castor_preflight::Checked;
 use castor_proto::ids::{Member, NodeName};
+use castor_proto::message::Phase;
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::{self, Handle, NetEvent, Parts, Readiness};
-use castor_replication::engine::{Connectivity, GossipMember, Quorum, Tuning};
+use castor_replication::engine::{GossipMember, Quorum, Tuning};
 use castor_saml_idp::Saml;
 use castor_sso::sign_in::Sso;
 use castor_util::clock::Rng;
@@ -78,6 +79,16 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    /// Whether this node and all its peers are ready. A node without seeds is ready before it knows any peer, and would
+    /// then issue tickets that no other node stores.
+    async fn has_joined(&self, size: usize) -> bool {
+        let peers = self.handle.status().await.unwrap().peers;
+        let ready = peers
+            .iter()
+            .filter(|peer| peer.reached && peer.phase == Some(Phase::Ready));
+        self.handle.readiness() == Readiness::Ready && ready.count() == size - 1
+    }
+
     /// Changes the configuration until the next reload.
     pub(crate) fn reconfigure(&self, change: impl FnOnce(&mut castor_config::Config)) {
         let mut config = (*self.sso.config.load_full()).clone();
@@ -194,13 +205,10 @@ impl Cluster {
         }
         let cluster = Self::begin(size, options);
         cluster.gossip().await;
-        // A node without seeds is ready at once, before it has heard from its peers.
-        let has_joined = |node: &Node| {
-            node.handle.readiness() == Readiness::Ready
-                && (size == 1 || node.handle.reachability().connectivity == Connectivity::Complete)
-        };
-        let all_have_joined = || cluster.nodes.iter().all(has_joined);
-        until("all nodes are ready and linked", all_have_joined).await;
+        for node in &cluster.nodes {
+            let has_joined = async || node.has_joined(size).await.then_some(());
+            eventually("all nodes are ready and linked", has_joined).await;
+        }
         cluster.gossip().await;
         cluster
     }
@@ -371,6 +379,8 @@ fn tune(parts: &mut Parts, options: &Options) {
     parts.tune = Box::new(move |engine| {
         usual(engine);
         engine.first_start = true;
+        // After this timeout a ticket is stored on its issuer alone, which a busy machine must not cause.
+        engine.store_timeout = (5_000_000, 5_000_000);
         if let Some(change) = change {
             change(engine);
         }
