@@ -22,6 +22,10 @@ pub fn boxed(arguments: TokenStream, item: TokenStream) -> TokenStream {
     parse_macro_input!(arguments as Nothing);
     let mut function = parse_macro_input!(item as ItemFn);
     let signature = &mut function.sig;
+    if signature.asyncness.take().is_none() {
+        let error = syn::Error::new_spanned(signature.fn_token, "#[boxed] needs an async fn");
+        return error.into_compile_error().into();
+    }
     let lifetime = declare_lifetime(&mut signature.generics);
     for input in &mut signature.inputs {
         ElidedLifetimes(&lifetime).visit_fn_arg_mut(input);
@@ -30,7 +34,6 @@ pub fn boxed(arguments: TokenStream, item: TokenStream) -> TokenStream {
         ReturnType::Default => quote!(()),
         ReturnType::Type(_, output) => quote!(#output),
     };
-    signature.asyncness = None;
     signature.output =
         parse_quote!(-> ::core::pin::Pin<Box<dyn Future<Output = #output> + Send + #lifetime>>);
     let body = &function.block;
