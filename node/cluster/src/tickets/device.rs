@@ -133,7 +133,7 @@ impl Replica {
             DeviceAnswer::Yes(_) => format!("yes {who}"),
             DeviceAnswer::No => format!("no {who}"),
         };
-        if self.use_state_as(right, &who).await?.is_none() {
+        if self.take_state(right, &who).await?.is_none() {
             return Ok(false);
         }
         let (id, key) = self

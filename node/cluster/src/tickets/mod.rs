@@ -12,7 +12,7 @@
 //! | [`Tickets::proxy_session`] | the same as [`Tickets::session`] |
 //! | [`Tickets::proxy_ticket`] | a majority of the ticket's view |
 //! | [`Tickets::end_session`], [`Tickets::end_one_too_many`] | every peer's acknowledgement, 1 s |
-//! | [`Replica::keep`], [`Replica::use_state`] | a majority of the ticket's view, 2 s |
+//! | [`Replica::keep`], [`Replica::take_state`] | a majority of the ticket's view, 2 s |
 //! | [`Replica::use_once`], [`Replica::use_value_once`] | a majority of the voters, 2 s |
 //! | [`Tickets::begin_grant`], [`Tickets::go_offline`], [`Tickets::end_grant`] | every peer's acknowledgement, 1 s |
 //! | [`Replica::store_device_request`], [`Replica::answer_device_request`] | a majority of the ticket's view, 2 s, and every peer's acknowledgement, 1 s |

@@ -42,28 +42,24 @@ impl Replica {
         Ok(self.handle.issue(new).await?.body.id.clone())
     }
 
-    /// Takes a state that was kept. `None` if it was taken before or is too old.
+    /// Consumes a stored state. Returns `None` if it was consumed before or has expired. Requests with the same `claimant`
+    /// get the same answer for a few seconds, so a request can be repeated.
     ///
     /// # Errors
-    /// [`TicketError::NotNow`]: another node may be able to answer.
-    pub async fn use_state(&self, id: &TicketId) -> Result<Option<Tst>, TicketError> {
-        self.use_state_as(id, "").await
-    }
-
-    /// The same where several people may try. `who` tells their requests apart.
-    ///
-    /// # Errors
-    /// The same.
-    pub async fn use_state_as(&self, id: &TicketId, who: &str) -> Result<Option<Tst>, TicketError> {
+    /// [`TicketError::NotNow`]: a majority of the ticket's view is unreachable. That lasts if those nodes are down.
+    pub async fn take_state(
+        &self,
+        id: &TicketId,
+        claimant: &str,
+    ) -> Result<Option<Tst>, TicketError> {
         if id.kind() != Some(TicketKind::Tst) {
             return Ok(None);
         }
-        // The same for every request of one person, so that one that is sent again gets the same answer for a few seconds.
         let claim = self.claim_id(&ClaimRequest {
             request_id: "",
             endpoint: "",
             ticket: id,
-            service: who,
+            service: claimant,
             pgt_url: None,
             renew: false,
             format: None,

@@ -64,7 +64,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
 /// Shows a form that was kept, with a button that sends it.
 pub(crate) async fn show<S: Site>(Path(id): Path<String>, request: SignedInRequest<S>) -> Response {
     let taken = match TicketId::parse(&id) {
-        Ok(id) => request.site.sso().replica.use_state(&id).await,
+        Ok(id) => request.context().take_state(&id, "").await,
         Err(_) => Ok(None),
     };
     let state = match taken {

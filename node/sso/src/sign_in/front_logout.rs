@@ -17,7 +17,7 @@ use super::login::upstream::errand_stop;
 use super::logout::Outcome;
 use super::request::{RequestContext, set_cookie};
 use crate::slo::FrontNotice;
-use castor_cluster::tickets::TicketError;
+use castor_cluster::tickets::{Retry, TicketError};
 use castor_util::boxed;
 use castor_web::cookies;
 use castor_web::pages::{ErrorKind, ProviderSession};
@@ -138,11 +138,18 @@ impl RequestContext<'_> {
         let mut ids = cookies::values(self.headers, cookies::ROUND);
         let id = ids.next().and_then(|id| TicketId::parse(id).ok());
         let state = match id {
-            Some(id) => self.sso.tickets.use_state(&id).await,
+            Some(id) => self.sso.tickets.take_state(&id, "").await,
             None => Ok(None),
         };
-        let Ok(state) = state else {
-            return self.error(ErrorKind::Unready);
+        let state = match state {
+            Ok(state) => state,
+            Err(_) if self.retry() == Retry::ByProxy => return self.error(ErrorKind::Unready),
+            // The session has ended, but the list of the remaining services is on a node that is down.
+            Err(_) => {
+                let mut outcome = Outcome::ended(false, Vec::new());
+                outcome.untold = true;
+                return self.signed_out(outcome, None);
+            }
         };
         let properties = state.into_iter().flat_map(|state| state.properties);
         let rest = properties.into_iter().find(|(name, _)| name == REST);

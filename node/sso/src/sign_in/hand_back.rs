@@ -7,7 +7,10 @@ use axum::response::Response;
 use http::{HeaderMap, StatusCode};
 use prometheus::{IntCounter, Registry};
 
-use castor_cluster::tickets::Retry;
+use castor_cluster::tickets::{Retry, TicketError};
+use castor_proto::ticket::{TicketId, Tst};
+
+use super::request::RequestContext;
 
 const HEADER: &str = "castor-hand-back";
 
@@ -23,6 +26,26 @@ pub(super) fn status_of(headers: &HeaderMap) -> Option<StatusCode> {
 /// Whether another node gets this request if this one answers 503.
 pub fn retry_of(headers: &HeaderMap) -> Retry {
     status_of(headers).map_or(Retry::Unknown, |_| Retry::ByProxy)
+}
+
+impl RequestContext<'_> {
+    /// Consumes the stored state of an unfinished login or form. Returns `None` if the user has to start again.
+    ///
+    /// The nodes that store the state may be down for longer than it lives. So when no other node gets the request, an
+    /// undecided state is treated like an expired one. That grants nothing and ends no session.
+    ///
+    /// # Errors
+    /// [`TicketError::NotNow`]: the reverse proxy should ask another node.
+    pub async fn take_state(
+        &self,
+        id: &TicketId,
+        claimant: &str,
+    ) -> Result<Option<Tst>, TicketError> {
+        match self.sso.tickets.take_state(id, claimant).await {
+            Err(TicketError::NotNow) if self.retry() != Retry::ByProxy => Ok(None),
+            taken => taken,
+        }
+    }
 }
 
 /// Counts the requests that were handed back.

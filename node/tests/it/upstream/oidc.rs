@@ -68,6 +68,26 @@ async fn somebody_returns_to_another_node_and_the_application_gets_their_account
 }
 
 #[tokio::test]
+async fn a_login_restarts_if_its_state_is_on_a_failed_node() {
+    // In a cluster of two, only the issuer stores a single-use ticket.
+    let stage = Stage::start(2, &[oidc("a", STRANGERS)], Options::default()).await;
+    let mut browser = Browser::new();
+    let away = stage.leave(&mut browser, "a", LOGIN).await;
+    stage.cluster.net.leave(&stage.cluster.nodes[0].member);
+    let callback = stage.confirm("a", &away, &json!({}));
+
+    let mut retrying_proxy = Browser::new().with("castor-hand-back", "404");
+    let handed_back = retrying_proxy.get(stage.node(1), &callback).await;
+    assert_eq!(handed_back.status, 404, "{handed_back:?}");
+
+    let restarted = browser.get(stage.node(1), &callback).await;
+    assert!(restarted.tgc().is_none() && stage.asked("/a/token").is_empty());
+    let callback = stage.confirm("a", &restarted, &json!({}));
+    let back = browser.get(stage.node(1), &callback).await;
+    assert!(back.header("location").starts_with(APP), "{back:?}");
+}
+
+#[tokio::test]
 async fn a_login_needs_no_mfa_quorum() {
     let stage = Stage::with(&[oidc("a", ACCOUNTS)]).await;
     stage.cluster.nodes[0].lose_quorum().await;

@@ -176,7 +176,7 @@ impl RequestContext<'_> {
     pub(super) async fn attempt(&self, sent: &str) -> Result<Option<(String, Half)>, TicketError> {
         let half = match TicketId::parse(sent) {
             Ok(id) => {
-                let state = self.sso.tickets.use_state(&id).await?;
+                let state = self.take_state(&id, "").await?;
                 let state = state.and_then(|state| state.properties.into_iter().next());
                 state.and_then(|(_, text)| serde_json::from_str::<Half>(&text).ok())
             }

@@ -293,7 +293,7 @@ impl RequestContext<'_> {
         };
         let tickets = &self.sso.tickets;
         // Only a request that a proxy sends again has the same id, and gets it a second time.
-        let state = tickets.use_state_as(&id, &self.client.request_id).await?;
+        let state = self.take_state(&id, &self.client.request_id).await?;
         let text = state
             .filter(|state| state.subject == SUBJECT)
             .and_then(|state| state.properties.into_iter().next());

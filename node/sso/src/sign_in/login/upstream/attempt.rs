@@ -254,11 +254,7 @@ impl RequestContext<'_> {
         let browser = cookies::values(self.headers, ATTEMPT_COOKIE)
             .next()
             .map(digest);
-        let kept = self
-            .sso
-            .tickets
-            .use_state_as(&id, &self.client.request_id)
-            .await?;
+        let kept = self.take_state(&id, &self.client.request_id).await?;
         let kept = kept.filter(|kept| kept.subject == KNOWN_AS);
         let text = kept.and_then(|kept| kept.properties.into_iter().next());
         let attempt = text.and_then(|(_, text)| serde_json::from_str::<Attempt>(&text).ok());
