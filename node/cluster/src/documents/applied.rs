@@ -8,6 +8,11 @@ use super::{CONSENT, Documents, GENERATIONS, SECOND_FACTOR};
 /// A large import can take longer to load. It is stored by then, so the command succeeds anyway.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The change is stored, but this node is still loading it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the change is saved, but this node is still loading it")]
+pub struct StillLoading;
+
 impl Documents {
     /// The digest of the documents that a node has to apply. The other kinds change often, and are read when they are needed.
     pub fn configuration_digest(&self) -> u128 {
@@ -21,9 +26,13 @@ impl Documents {
     }
 
     /// Waits a limited time until all stored documents are in force on this node.
-    pub async fn wait_until_applied(&self) {
+    ///
+    /// # Errors
+    /// [`StillLoading`]: the time is over.
+    pub async fn wait_until_applied(&self) -> Result<(), StillLoading> {
         let mut applied = self.0.applied.subscribe();
         let current = applied.wait_for(|digest| *digest == Some(self.configuration_digest()));
-        let _ = tokio::time::timeout(APPLY_TIMEOUT, current).await;
+        let waited = tokio::time::timeout(APPLY_TIMEOUT, current).await;
+        waited.map(drop).map_err(|_| StillLoading)
     }
 }

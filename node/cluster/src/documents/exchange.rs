@@ -146,7 +146,7 @@ impl Documents {
 
     /// Gives new versions to all other nodes. Returns those that have stored them, and those that have not yet.
     pub(super) async fn give(&self, versions: &[Version]) -> (Vec<NodeName>, Vec<NodeName>) {
-        let mut missing = BTreeSet::new();
+        let mut missing = BTreeSet::from_iter(self.0.questions.unlinked().await);
         let nodes = self.0.questions.linked().await;
         for batch in batches(versions, |version| version.text().len()) {
             let patience = patience(batch.len());

@@ -43,6 +43,7 @@ use exchange::{ABOUT, Question, Reply, batches};
 use name_ids::NAME_IDS;
 use secrets::{DATA_KEY, Vault};
 
+pub use applied::StillLoading;
 pub use restore::{Naming, Restore};
 pub use revocation::{
     ServiceEdit, ServiceTransition, TransitionCheck, Transitions, list_revocations,
@@ -668,3 +669,6 @@ pub fn shown_version(version: &Version) -> Shown {
         ..Shown::default()
     }
 }
+
+#[cfg(test)]
+mod tests;

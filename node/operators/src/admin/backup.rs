@@ -249,10 +249,12 @@ pub(super) async fn restore(
         } else {
             ""
         };
-        let saved = documents.restore(restore, &actor.name).await?;
+        let mut saved = documents.restore(restore, &actor.name).await?;
         let what = format!("{} documents changed{asked}", saved.versions.len());
         admin.record(&actor, Action::BackupRestored, what);
-        documents.wait_until_applied().await;
+        if let Err(loading) = documents.wait_until_applied().await {
+            saved.notes.push(loading.to_string());
+        }
         Ok(saved)
     });
     match restoring.await {

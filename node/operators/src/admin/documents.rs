@@ -63,7 +63,7 @@ impl Admin {
         making.forget(&changed, &wanted);
         making.begin(&wanted).map_err(ChangeRefusal::Wrong)?;
         let saved = documents.change(changes, &actor.name).await;
-        let saved = saved.inspect_err(|_| making.end(&wanted))?;
+        let mut saved = saved.inspect_err(|_| making.end(&wanted))?;
         for version in &saved.versions {
             let Id { kind, key } = version.id();
             let action = match (kind.as_str(), version.content()) {
@@ -73,7 +73,9 @@ impl Admin {
             };
             self.record(actor, action, format!("{key}, version {}", version.stamp()));
         }
-        documents.wait_until_applied().await;
+        if let Err(loading) = documents.wait_until_applied().await {
+            saved.notes.push(loading.to_string());
+        }
         Ok(saved)
     }
 

@@ -318,7 +318,8 @@ impl Admin {
             let what = format!("{}, version {}", version.id().key, version.stamp());
             self.record(actor, action, what);
         }
-        documents.wait_until_applied().await;
+        // The response lists the stored keys, which is right while they are loaded, too.
+        documents.wait_until_applied().await.ok();
         Ok(())
     }
 }

@@ -1,0 +1,43 @@
+//! What the author of a change is told, on real nodes.
+
+use super::*;
+use crate::testing::{Site, until};
+
+fn put(key: &str) -> Vec<Change> {
+    vec![Change {
+        id: Id::new(SAML_KEY, key),
+        content: Some("PRIVATE".to_owned()),
+        seen: Seen::Any,
+    }]
+}
+
+#[tokio::test]
+async fn a_change_is_reported_as_loading_until_it_is_applied() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = Site::new("test", 1).start("n1", folder.path()).await;
+    node.is_ready().await;
+    let documents = &node.documents;
+    documents.mark_applied(documents.configuration_digest());
+    documents.change(put("a"), "jane").await.unwrap();
+    assert_eq!(documents.wait_until_applied().await, Err(StillLoading));
+
+    documents.mark_applied(documents.configuration_digest());
+    assert_eq!(documents.wait_until_applied().await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_change_names_the_nodes_that_are_down() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut site = Site::new("test", 1);
+    let one = site.start("n1", folder.path()).await;
+    one.is_ready().await;
+    let two = site.start("n2", folder.path()).await;
+    two.is_ready().await;
+    until("the nodes know each other", || one.knows_another()).await;
+
+    two.cluster.shutdown().await;
+    until("the link is down", || one.cluster.links().is_empty()).await;
+    let saved = one.documents.change(put("a"), "jane").await.unwrap();
+    assert_eq!(saved.nodes, []);
+    assert_eq!(saved.missing, [NodeName::parse("n2").unwrap()]);
+}
