@@ -1,6 +1,10 @@
 //! Kills one of three real nodes, and checks sessions and tickets at the others.
 
-use super::support::{House, Node, build_login_request, castor, exchange, get};
+use std::cell::RefCell;
+
+use castor_proto::ticket::TicketId;
+
+use super::support::{House, Node, Plan, build_login_request, castor, exchange};
 
 const SERVICE: &str = "https%3A%2F%2Fapp.example.org%2F";
 const DEFINITION: &str = r#"{
@@ -10,16 +14,34 @@ const DEFINITION: &str = r#"{
     "serviceId": "^https://app\\.example\\.org/.*"
 }"#;
 
+fn configure(house: &House, name: &str) -> Plan {
+    house
+        .node(name)
+        .set("http.trusted_proxies=127.0.0.1")
+        .set("http.request_id_header=Castor-Request-Id")
+        .set("tickets.st.life=5m")
+}
+
 fn join(house: &House, name: &str, seed: &Node) -> Node {
     let seeds = format!("cluster.seeds={}", seed.cluster);
-    let node = house.node(name).set(&seeds).start();
+    let node = configure(house, name).set(&seeds).start();
     node.until_ready();
     node
 }
 
+/// Repeats a request after a 503, as the reverse proxy does. A node answers so if its peers are slow.
+fn send(node: &Node, request: &str) -> String {
+    let response = RefCell::new(String::new());
+    node.until("able to decide", || {
+        response.replace(exchange(&node.http, request));
+        !response.borrow().starts_with("HTTP/1.1 503")
+    });
+    response.into_inner()
+}
+
 /// Logs in, and returns the value of a `Cookie` header.
 fn log_in(node: &Node) -> String {
-    let response = exchange(&node.http, &build_login_request(node));
+    let response = send(node, &build_login_request(node));
     let cookies = response
         .lines()
         .filter_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next());
@@ -30,7 +52,7 @@ fn request_ticket(node: &Node, cookies: &str) -> String {
     let request = format!(
         "GET /cas/login?service={SERVICE} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nCookie: {cookies}\r\n\r\n"
     );
-    let response = exchange(&node.http, &request);
+    let response = send(node, &request);
     let ticket = response
         .lines()
         .find_map(|line| line.strip_prefix("location: ")?.split_once("ticket="));
@@ -38,16 +60,33 @@ fn request_ticket(node: &Node, cookies: &str) -> String {
     ticket.to_owned()
 }
 
+/// If its peers are late, the issuer stores a ticket alone (rule 3). Such a ticket cannot survive the issuer.
+fn request_replicated_ticket(node: &Node, cookies: &str) -> String {
+    let ticket = RefCell::new(String::new());
+    node.until("issuing tickets with a view of three", || {
+        ticket.replace(request_ticket(node, cookies));
+        TicketId::parse(&ticket.borrow()).unwrap().tags().len() == 3
+    });
+    ticket.into_inner()
+}
+
+/// The request id is the same for the retries at one node, and differs between nodes.
 fn validate(node: &Node, ticket: &str) -> String {
-    let path = format!("/cas/validate?service={SERVICE}&ticket={ticket}");
-    get(&node.http, &path).1.trim_end().to_owned()
+    let id = blake3::hash(node.http.as_bytes()).to_hex();
+    let request = format!(
+        "GET /cas/validate?service={SERVICE}&ticket={ticket} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\
+         Castor-Request-Id: {id:.32}\r\n\r\n"
+    );
+    let response = send(node, &request);
+    let (_, body) = response.split_once("\r\n\r\n").unwrap();
+    body.trim_end().to_owned()
 }
 
 #[test]
 fn a_session_and_a_pending_ticket_survive_the_kill_of_their_node() {
     let house = House::new();
     house.write("services/app-1.json", DEFINITION);
-    let mut first = house.node("cas1").start();
+    let mut first = configure(&house, "cas1").start();
     first.until_ready();
     let (second, third) = (join(&house, "cas2", &first), join(&house, "cas3", &first));
     for node in [&first, &second, &third] {
@@ -58,7 +97,7 @@ fn a_session_and_a_pending_ticket_survive_the_kill_of_their_node() {
         });
     }
     let cookies = log_in(&first);
-    let pending = request_ticket(&first, &cookies);
+    let pending = request_replicated_ticket(&first, &cookies);
 
     first.signal("KILL");
     assert_eq!(first.exit_code(), -1, "killed by a signal");
