@@ -12,10 +12,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use castor_config::HashFormat;
 use md5::{Digest as _, Md5};
-use sha_crypt::{PasswordVerifier as _, ShaCrypt};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
+use super::plain_text::looks_like_hash;
+use super::sha_crypt::ShaCrypt;
 use crate::password::{Cost, MEMORY_KIB_MAX, Verifier};
 
 /// Each limit is a few seconds of one processor.
@@ -33,6 +34,10 @@ pub(super) enum UnusableHash {
         "the password hash is in an unknown format; set hash_format if the value does not name its format"
     )]
     Unknown,
+    #[error(
+        "the stored password looks like a hash in an unsupported format, so it is not used as plain text; set a new password"
+    )]
+    NotPlainText,
     #[error("the password hash is malformed or truncated")]
     Malformed,
     #[error("the cost of the password hash is too high")]
@@ -62,9 +67,9 @@ enum Function {
     Argon2(argon2::Algorithm, argon2::Version, Params),
     Scrypt(scrypt::Params),
     Pbkdf2(pbkdf2::Algorithm, NonZeroU32),
-    /// These two libraries take the whole text.
+    /// The library takes the whole text.
     Bcrypt(String),
-    ShaCrypt(String),
+    ShaCrypt(ShaCrypt, sha_crypt::Params),
     Weak {
         format: HashFormat,
         salt_first: bool,
@@ -125,11 +130,10 @@ impl Verifier for ForeignHash {
         let mut out = Zeroizing::new(vec![0; self.expected.len()]);
         let is_computed = match &self.function {
             Function::Bcrypt(text) => return bcrypt::verify(password, text).unwrap_or(false),
-            Function::ShaCrypt(text) => {
-                return password.len() <= SHA_CRYPT_PASSWORD_MAX
-                    && ShaCrypt::default()
-                        .verify_password(password, text.as_str())
-                        .is_ok();
+            Function::ShaCrypt(..) if password.len() > SHA_CRYPT_PASSWORD_MAX => false,
+            Function::ShaCrypt(variant, params) => {
+                *out = variant.compute(password, &self.salt, *params);
+                true
             }
             Function::Argon2(algorithm, version, params) => {
                 memory.resize(params.block_count(), Block::default());
@@ -187,7 +191,7 @@ fn parse_prefixed(id: &str, text: &str) -> Option<Parsed> {
                 .and_then(|(id, text)| parse_ldap(id, text))
                 .unwrap_or(Err(UnusableHash::Malformed))
         }
-        // Under `noop`, such a hash must not become the password.
+        // These ids of Spring Security are not salts.
         "MD4" | "sha256" => Err(UnusableHash::Unknown),
         _ => return parse_ldap(id, text),
     })
@@ -220,13 +224,8 @@ fn parse_self_describing(text: &str) -> Option<Parsed> {
             Ok(_) => Ok(ForeignHash::of_text(Function::Bcrypt(text.to_owned()))),
             Err(_) => Err(UnusableHash::Malformed),
         },
-        ["", "5" | "6", first, _, ..] => match first.strip_prefix("rounds=").map(str::parse::<u32>)
-        {
-            None | Some(Ok(..=SHA_CRYPT_ROUNDS_MAX)) => {
-                Ok(ForeignHash::of_text(Function::ShaCrypt(text.to_owned())))
-            }
-            Some(_) => Err(UnusableHash::Cost),
-        },
+        ["", "5", _, _, ..] => parse_sha_crypt(ShaCrypt::Sha256, &fields),
+        ["", "6", _, _, ..] => parse_sha_crypt(ShaCrypt::Sha512, &fields),
         ["", "argon2id" | "argon2i", ..] => parse_argon2(text),
         // As Django stores it.
         ["pbkdf2_sha256", rounds, salt, hash] => {
@@ -238,7 +237,7 @@ fn parse_self_describing(text: &str) -> Option<Parsed> {
                 &hash,
             )
         }
-        // MD5-crypt, phpass, yescrypt and others. Under `noop`, such a hash must not become the password.
+        // MD5-crypt, phpass, yescrypt and others.
         [
             "",
             "1" | "P" | "H" | "S" | "y" | "2x" | "apr1" | "argon2d",
@@ -248,6 +247,30 @@ fn parse_self_describing(text: &str) -> Option<Parsed> {
         ["", costs, salt, hash] => parse_scrypt(u32::from_str_radix(costs, 16).ok()?, salt, hash),
         _ => return None,
     })
+}
+
+fn parse_sha_crypt(variant: ShaCrypt, fields: &[&str]) -> Parsed {
+    let (rounds, salt, digest) = match *fields {
+        [_, _, salt, digest] => (sha_crypt::Params::RECOMMENDED_ROUNDS, salt, digest),
+        [_, _, rounds, salt, digest] => {
+            let rounds = rounds
+                .strip_prefix("rounds=")
+                .and_then(|number| number.parse().ok());
+            (rounds.ok_or(UnusableHash::Malformed)?, salt, digest)
+        }
+        _ => return Err(UnusableHash::Malformed),
+    };
+    if rounds > SHA_CRYPT_ROUNDS_MAX {
+        return Err(UnusableHash::Cost);
+    }
+    match sha_crypt::Params::new(rounds) {
+        Ok(params) if variant.is_digest(digest) => Ok(ForeignHash {
+            function: Function::ShaCrypt(variant, params),
+            salt: salt.into(),
+            expected: Zeroizing::new(digest.into()),
+        }),
+        _ => Err(UnusableHash::Malformed),
+    }
 }
 
 fn parse_argon2(text: &str) -> Parsed {
@@ -322,6 +345,7 @@ fn parse_in_format(format: HashFormat, text: &str, salt: &str, salt_first: bool)
     match format {
         HashFormat::Pbkdf2 => spring_pbkdf2(pbkdf2::PBKDF2_HMAC_SHA1, 185_000, 8),
         HashFormat::Pbkdf2V58 => spring_pbkdf2(pbkdf2::PBKDF2_HMAC_SHA256, 310_000, 16),
+        HashFormat::Plain if looks_like_hash(text) => Err(UnusableHash::NotPlainText),
         HashFormat::Plain => {
             ForeignHash::new(function, &[], &compute_digest(format, text.as_bytes()))
         }
@@ -454,6 +478,7 @@ mod tests {
             "pbkdf2_sha256$1000$salt$",
             "{MD5}",
             "{SSHA}",
+            "$6$saltsalt$rVIyJtXnL0mX",
         ] {
             assert_eq!(refusal(stored), Some(UnusableHash::Malformed), "{stored}");
         }
@@ -461,6 +486,65 @@ mod tests {
             refusal("8e1843033a0f6ee52e2f618aa8ebbef4"),
             Some(UnusableHash::Unknown)
         );
+    }
+
+    #[test]
+    fn sha_crypt_takes_every_salt_that_php_takes() {
+        for stored in [
+            "$6$Oiayn_Ua$OiOegRV4OTnjdxiEPD0JqgMB68ml0Vu7ig9/sBo8/RC6z9I4D32bfP4553TzwsNROyo/Hzmin8/HeIP3t5/EF.",
+            "$5$$PgdNlvRI90PRfZlHh5Wv264gCJGPH98R2A.Qp83CP87",
+            "$5$rounds=1000$a b:ü!*$boNyZmFMyJnqsFLoO0sTdJWgPYaPFNdBylNHO/RZ6a1",
+            "$5$rounds=x$mIoMFsZ1ptwhCB2i0mJYMkrAs3B0svsKcGGsql03IP6",
+        ] {
+            let hash = ForeignHash::parse(stored, "", HashRules::default()).unwrap();
+            assert!(accepts_only_the_password(&hash, stored), "{stored}");
+        }
+    }
+
+    #[test]
+    fn a_hash_is_never_a_plain_text_password() {
+        let is_password = |stored: &str, typed: &str| {
+            ForeignHash::parse(stored, "", weak(Some(HashFormat::Plain)))
+                .is_ok_and(|hash| hash.verify_in(typed.as_bytes(), &mut Vec::new()))
+        };
+        for hash in [
+            STRONG[5],
+            STRONG[7],
+            "8e1843033a0f6ee52e2f618aa8ebbef4",
+            "*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19",
+            "DKThDBrOuNjlvYAgzolIHQiv34tl7sCBRZwmD8ciwyo=",
+            "$P$BXXTkHybUKEwPobCzFhI4neLEeuiPiU",
+            "sha1:64000:18:B6oWbvtHvu8qCgoE75wxmvpi:R1gkPOuVjqIoTulWP1TABS0H",
+        ] {
+            for prefix in [
+                "",
+                " ",
+                "!",
+                "{BLF-CRYPT}",
+                "{x}",
+                "{noop}",
+                "$wp",
+                "bcrypt_sha256$",
+            ] {
+                let stored = format!("{prefix}{hash}");
+                assert!(
+                    !is_password(&stored, &stored) && !is_password(&stored, hash),
+                    "{stored}"
+                );
+            }
+        }
+        for stored in ["{crypt}abJnggxhB/yWI", "*", "!!"] {
+            assert!(!is_password(stored, stored), "{stored}");
+        }
+        for plain in [
+            "pa$$word",
+            "$ecret$1",
+            "{my}secret",
+            "!sha:ron",
+            "CorrectHorseBatteryStaple123",
+        ] {
+            assert!(is_password(plain, plain), "{plain}");
+        }
     }
 
     proptest! {

@@ -4,6 +4,8 @@
 //! a refusal: it neither logs the user in nor ends their sessions.
 
 mod hash;
+mod plain_text;
+mod sha_crypt;
 
 use std::sync::Arc;
 use std::time::Duration;

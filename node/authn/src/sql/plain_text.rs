@@ -1,0 +1,56 @@
+//! Tells plain-text passwords from hashes in formats that Castor cannot check.
+//!
+//! Tables often mix both. If a hash were taken for plain text, anyone with a copy of the table could log in with it. The rules
+//! look at the shape of a value, because no list of prefixes is complete.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+/// Parts of the names that programs give to their schemes.
+const SCHEMES: [&str; 9] = [
+    "argon", "crypt", "md4", "md5", "mysql", "pbkdf", "plain", "scram", "sha",
+];
+/// The length of the shortest digest, 16 bytes, in each encoding.
+const HEX_DIGEST_MIN: usize = 32;
+const BASE64_DIGEST_MIN: usize = 22;
+
+/// Whether a stored value has the shape of a hash, or of the `!` or `*` that replaces the hash of a locked account.
+pub(super) fn looks_like_hash(value: &str) -> bool {
+    let value = value.trim().trim_start_matches(['!', '*']);
+    value.is_empty()
+        || value
+            .split(|c: char| !c.is_ascii_hexdigit())
+            .any(|run| run.len() >= HEX_DIGEST_MIN)
+        || value.split([':', '$', '}']).any(is_base64_digest)
+        || has_scheme(value)
+}
+
+/// Matches `{scheme}…`, `$id$…digest` and `scheme:…digest`.
+fn has_scheme(value: &str) -> bool {
+    let is_scheme = |name: &str| {
+        let name = name.to_ascii_lowercase();
+        SCHEMES.iter().any(|scheme| name.contains(scheme))
+    };
+    let has_digest = value
+        .split(|c: char| !c.is_ascii_alphanumeric() && !"+/.".contains(c))
+        .any(|run| run.len() >= BASE64_DIGEST_MIN);
+    if let Some((name, _)) = value
+        .strip_prefix('{')
+        .and_then(|rest| rest.split_once('}'))
+    {
+        return has_digest || is_scheme(name);
+    }
+    // Django's DES crypt is shorter than a digest.
+    value.starts_with("crypt$")
+        || has_digest
+            && (value.matches('$').count() >= 2 || value.rsplit([':', '$']).skip(1).any(is_scheme))
+}
+
+/// Matches the sizes of MD5, SHA-1 and SHA-2, and a digest with its salt as ASP.NET stores it.
+fn is_base64_digest(text: &str) -> bool {
+    let is_mixed_case = text.contains(char::is_uppercase) && text.contains(char::is_lowercase);
+    is_mixed_case
+        && STANDARD
+            .decode(text)
+            .is_ok_and(|bytes| matches!(bytes.len(), 16 | 20 | 28 | 32 | 48..))
+}
