@@ -74,6 +74,11 @@ pub fn decode(bytes: &[u8]) -> Result<Pem, Error> {
     if is_der(bytes) {
         return Ok(Pem::from_der(bytes)?);
     }
+    // MySQL ends the files that it generates with a NUL byte. In UTF-16, that byte is half of a character.
+    let bytes = bytes
+        .strip_suffix(b"\0")
+        .filter(|rest| !rest.contains(&0))
+        .unwrap_or(bytes);
     let text = match text::decode(bytes) {
         Ok(text) => text,
         // Comments may be in any code page; the blocks are ASCII.
@@ -94,6 +99,7 @@ mod tests {
         let marked = format!("\u{feff}{text}");
         for bytes in [
             der.to_vec(),
+            [text.as_bytes(), b"\0"].concat(),
             marked.clone().into_bytes(),
             marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             [b"Z\xfcrich\n", text.as_bytes()].concat(),
