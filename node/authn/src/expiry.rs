@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use super::Notice;
+use super::{Notice, Rejection};
 
 /// Attributes with the expiry of a password: FreeIPA's, and the one that Active Directory computes from all its
 /// policies.
@@ -27,6 +27,16 @@ pub(super) const RESETS: [(&str, &str); 3] = [
     ("pwdLastSet", "0"),
     ("passwordExpirationTime", "19700101000000Z"),
 ];
+
+/// Attributes that show a lockout: in Active Directory, OpenLDAP, 389 Directory Server and eDirectory.
+pub(super) const LOCKS: [&str; 4] = [
+    "msDS-User-Account-Control-Computed",
+    "pwdAccountLockedTime",
+    "accountUnlockTime",
+    "lockedByIntruder",
+];
+/// Active Directory's flag for a lockout.
+const UF_LOCKOUT: u32 = 0x10;
 
 /// Seconds from 1601, the epoch of Active Directory, to 1970.
 const SINCE_1601: i64 = 11_644_473_600;
@@ -90,6 +100,26 @@ pub(super) fn is_reset(entry: &Entry, now: Timestamp) -> bool {
     RESETS.iter().any(says) || must_change(entry, None, now)
 }
 
+/// Why the directory would refuse the right password, as far as the entry shows it.
+pub(super) fn find_password_problem(entry: &Entry, now: Timestamp) -> Option<Rejection> {
+    let [flags, locked_since, locked_until, intruder] = LOCKS.map(|name| entry.text(name));
+    let flags: u32 = flags.and_then(|text| text.parse().ok()).unwrap_or(0);
+    // The epoch stands for a lockout without an end.
+    let is_pending = |end| end > now || end == Timestamp::UNIX_EPOCH;
+    if flags & UF_LOCKOUT != 0
+        || locked_since.is_some()
+        || locked_until.and_then(free_ipa).is_some_and(is_pending)
+        || intruder.is_some_and(|text| text.eq_ignore_ascii_case("true"))
+    {
+        return Some(Rejection::Locked);
+    }
+    if is_reset(entry, now) {
+        return Some(Rejection::MustChange);
+    }
+    let end = end(entry).or_else(|| free_ipa(entry.text("passwordExpirationTime")?))?;
+    (end <= now).then_some(Rejection::PasswordExpired)
+}
+
 /// The notice for somebody who types no password. One that has expired does so in 0 seconds.
 pub(super) fn notice_without_bind(
     entry: &Entry,
@@ -127,6 +157,28 @@ mod tests {
         Entry {
             dn: String::new(),
             attributes: vec![(name.to_owned(), vec![value.as_bytes().to_vec()])],
+        }
+    }
+
+    #[test]
+    fn an_entry_shows_why_its_password_does_not_work() {
+        use Rejection::{Locked, MustChange, PasswordExpired};
+        let now = free_ipa("20260101000000Z").unwrap();
+        for (name, value, problem) in [
+            (LOCKS[0], "16", Some(Locked)),
+            (LOCKS[0], "0", None),
+            ("pwdAccountLockedTime", "20251231235900Z", Some(Locked)),
+            ("accountUnlockTime", "20260101001000Z", Some(Locked)),
+            ("accountUnlockTime", "20251231235900Z", None),
+            ("pwdReset", "TRUE", Some(MustChange)),
+            (ATTRIBUTES[1], "130000000000000000", Some(PasswordExpired)),
+            ("passwordExpirationTime", "20270101000000Z", None),
+        ] {
+            assert_eq!(
+                find_password_problem(&entry(name, value), now),
+                problem,
+                "{name}: {value}"
+            );
         }
     }
 

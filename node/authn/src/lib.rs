@@ -478,7 +478,7 @@ mod tests {
         let known = AccountDetails {
             identity: Identity::new("second", "4711"),
             notice: None,
-            must_change: false,
+            ..AccountDetails::default()
         };
         let yes = || Verdict::Accepted(person.clone(), known.clone());
         let unknown = || Verdict::Rejected(Rejection::UnknownUser);

@@ -30,6 +30,8 @@ pub enum Rejection {
     Ambiguous,
     /// The entry has no password.
     NoPassword,
+    /// The stored hash is malformed, unsupported, too weak or too costly.
+    UnreadableHash,
     /// The directory does not let the user in, for another reason.
     NotAllowed,
 }
@@ -49,6 +51,7 @@ impl Rejection {
             Self::NotHere => "not_from_here",
             Self::Ambiguous => "ambiguous",
             Self::NoPassword => "no_password",
+            Self::UnreadableHash => "unreadable_hash",
             Self::NotAllowed => "not_allowed",
         }
     }
@@ -78,6 +81,8 @@ pub struct AccountDetails {
     pub notice: Option<Notice>,
     /// Whether the password must be changed. Only an admission says so: a sign-in with that password is refused.
     pub must_change: bool,
+    /// Why a login with the password would be refused. Only an admission reports it, and it decides nothing.
+    pub password_problem: Option<Rejection>,
 }
 
 impl Verdict {

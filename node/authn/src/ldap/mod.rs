@@ -102,7 +102,13 @@ impl LdapAuthenticator {
         let mut fetched: Vec<String> = attributes.iter().map(|(here, _)| here.clone()).collect();
         fetched.push(settings.user_name.clone());
         let resets = expiry::RESETS.map(|(name, _)| name);
-        let states = [&expiry::ATTRIBUTES[..], &expiry::ENDS, &resets].concat();
+        let states = [
+            &expiry::ATTRIBUTES[..],
+            &expiry::ENDS,
+            &expiry::LOCKS,
+            &resets,
+        ]
+        .concat();
         fetched.extend(states.into_iter().map(str::to_owned));
         let ids = ids(settings);
         // Such attributes come only if they are asked for by name.
@@ -349,7 +355,7 @@ impl LdapAuthenticator {
                     AccountDetails {
                         identity,
                         notice,
-                        must_change: false,
+                        ..AccountDetails::default()
                     },
                 )
             }
@@ -550,6 +556,7 @@ impl Authenticator for LdapAuthenticator {
                         identity,
                         notice: expiry::notice_without_bind(&person.entry, self.warn_before, now),
                         must_change: expiry::is_reset(&person.entry, now),
+                        password_problem: expiry::find_password_problem(&person.entry, now),
                     };
                     Verdict::Accepted(principal, known)
                 }

@@ -87,8 +87,11 @@ async fn show(request: SignedInRequest) -> Response {
 /// The key of the text about the state of the account.
 async fn describe_account(request: &SignedInRequest, user: &str) -> &'static str {
     match request.site.sso.authn.admit(user).await {
-        Admission::Yes(found) if found.without.is_empty() => "user_active",
-        Admission::Yes(_) => "user_incomplete",
+        Admission::Yes(found) => match found.details.password_problem {
+            Some(problem) => describe_rejection(problem),
+            None if found.without.is_empty() => "user_active",
+            None => "user_incomplete",
+        },
         Admission::NotNow => "user_silent",
         Admission::No(Rejection::UnknownUser) => {
             match request.site.admin.doubt_without_record(user).await {
@@ -96,11 +99,20 @@ async fn describe_account(request: &SignedInRequest, user: &str) -> &'static str
                 Doubt::Unknown | Doubt::NoFactor => "user_elsewhere",
             }
         }
-        Admission::No(Rejection::Disabled) => "user_disabled",
-        Admission::No(Rejection::AccountEnded) => "user_expired",
-        Admission::No(Rejection::Locked) => "user_locked",
-        Admission::No(Rejection::PasswordExpired | Rejection::MustChange) => "user_password",
-        Admission::No(_) => "user_barred",
+        Admission::No(rejection) => describe_rejection(rejection),
+    }
+}
+
+fn describe_rejection(rejection: Rejection) -> &'static str {
+    match rejection {
+        Rejection::Disabled => "user_disabled",
+        Rejection::AccountEnded => "user_expired",
+        Rejection::Locked => "user_locked",
+        Rejection::PasswordExpired | Rejection::MustChange => "user_password",
+        Rejection::NoPassword => "user_no_password",
+        Rejection::UnreadableHash => "user_unreadable_hash",
+        Rejection::Ambiguous => "user_ambiguous",
+        _ => "user_barred",
     }
 }
 

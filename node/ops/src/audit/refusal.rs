@@ -56,7 +56,10 @@ reasons! {
     Disabled = "disabled":
         "The account is disabled. Enable it in the directory, database or users file.",
     NoPassword = "no_password":
-        "The account has no password. Set one in the directory.",
+        "The account has no password. Set one in the directory or database.",
+    UnreadableHash = "unreadable_hash":
+        "Castor cannot read the stored password hash. Set a new password, or ask an administrator \
+         to look up the cause in the log.",
     NotAllowed = "not_allowed":
         "The directory does not allow this account to log in. Check the account's entry and the \
          directory's log.",

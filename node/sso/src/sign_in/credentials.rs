@@ -176,9 +176,10 @@ impl RequestContext<'_> {
             Rejection::PasswordExpired => Action::PasswordExpired,
             Rejection::MustChange => Action::PasswordMustChange,
             Rejection::AccountEnded => Action::AccountEnded,
-            Rejection::Disabled | Rejection::NoPassword | Rejection::NotAllowed => {
-                Action::AccountDisabled
-            }
+            Rejection::Disabled
+            | Rejection::NoPassword
+            | Rejection::UnreadableHash
+            | Rejection::NotAllowed => Action::AccountDisabled,
             Rejection::Locked => Action::AccountLocked,
             Rejection::OutsideHours => Action::AccountOutsideHours,
             Rejection::NotHere => Action::AccountNotHere,
@@ -264,6 +265,7 @@ pub(super) fn state_of(rejection: Rejection) -> AccountState {
         Rejection::NotHere => AccountState::NotHere,
         Rejection::Disabled
         | Rejection::NoPassword
+        | Rejection::UnreadableHash
         | Rejection::NotAllowed
         | Rejection::WrongPassword
         | Rejection::UnknownUser
@@ -284,6 +286,7 @@ pub(super) fn reason_of(rejection: Rejection) -> Reason {
         Rejection::NotHere => Reason::NotHere,
         Rejection::Ambiguous => Reason::Ambiguous,
         Rejection::NoPassword => Reason::NoPassword,
+        Rejection::UnreadableHash => Reason::UnreadableHash,
         Rejection::NotAllowed => Reason::NotAllowed,
     }
 }

@@ -74,7 +74,7 @@ impl Directory {
             AccountDetails {
                 identity,
                 notice,
-                must_change: false,
+                ..AccountDetails::default()
             },
         )
     }
