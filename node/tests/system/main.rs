@@ -44,6 +44,7 @@ mod reload;
 mod shutdown;
 mod sign_in;
 mod single_logout;
+mod sql_queries;
 mod strangers;
 mod syslog;
 mod throttle;

@@ -97,6 +97,37 @@ fn test_account(demo: &Demo, name: &str) -> String {
     String::from_utf8_lossy(&[tested.stdout, tested.stderr].concat()).into_owned()
 }
 
+fn check_help_desk_page(demo: &Demo) {
+    let mut browser = demo.person();
+    browser
+        .sign_in_as(&demo.cluster.front, APP, "cashelp", "Mellon")
+        .ticket();
+    let origin = demo.cluster.front.trim_end_matches("/cas");
+    for (name, state) in [
+        ("ada", "The account is active"),
+        ("off", "The account is disabled"),
+        ("old", "The user must set a new password"),
+        ("plain", "Castor cannot read the stored hash"),
+        ("unset", "The account has no password"),
+        ("twin", "its user name is ambiguous"),
+    ] {
+        let mut page = browser.get(&format!("{}/user?user={name}", demo.cluster.console));
+        for _ in 0..5 {
+            if page.status.is_redirection() {
+                let path = page.header("location").trim_start_matches(origin);
+                page = browser.get(&format!("{origin}{path}"));
+            }
+        }
+        assert!(page.body.contains(state), "{name}: {}", page.body);
+        assert_eq!(page.body.contains("is active"), name == "ada", "{name}");
+        assert_eq!(
+            page.body.contains("has no password"),
+            name == "unset",
+            "{name}"
+        );
+    }
+}
+
 #[test]
 fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_are_disabled() {
     let (bcrypt, argon2) = (
@@ -155,6 +186,8 @@ fn users_log_in_from_postgresql_and_mariadb_and_lose_their_sessions_when_they_ar
         tested.contains("staff: no such user\nstudents: found"),
         "{tested}"
     );
+
+    check_help_desk_page(&demo);
 
     let (mut leaver, _) = log_in(&demo, "leaver");
     let changed = Command::new("psql")

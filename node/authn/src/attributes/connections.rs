@@ -15,12 +15,10 @@ use prometheus::proto::MetricFamily;
 use prometheus::{Gauge, Opts};
 use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
-use sqlx::{
-    AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, MySqlConnection,
-    PgConnection,
-};
+use sqlx::{Connection as _, MySqlConnection};
 
 use super::errors::{ConnectError, OpenError, database_message};
+use super::{mysql, postgres};
 use crate::ldap::secret;
 use castor_config as config;
 use castor_url::Url;
@@ -90,6 +88,14 @@ impl DatabaseAddress {
             _ => {
                 let mut options = MySqlConnectOptions::from_str(url)?;
                 let is_local = is_local(options.get_host()) || options.get_socket().is_some();
+                // The driver's defaults would override the server's SQL mode and time zone.
+                options = options.pipes_as_concat(false).no_engine_substitution(false);
+                let is_zone = |pair: &str| {
+                    matches!(pair.split_once('='), Some(("timezone" | "time-zone", _)))
+                };
+                if !rest.split(['?', '&']).any(is_zone) {
+                    options = options.timezone(None);
+                }
                 options = options.charset("utf8mb4").ssl_mode(match settings.tls {
                     true => MySqlSslMode::VerifyIdentity,
                     false => MySqlSslMode::Disabled,
@@ -121,13 +127,13 @@ impl DatabaseAddress {
             }
         };
         if is_socket {
-            return self.connect_to(None).await;
+            return self.connect_to(None, limit).await;
         }
         let host = host.trim_matches(['[', ']']);
         let found = tokio::net::lookup_host((host, port)).await?;
         let found: Vec<SocketAddr> = found.collect();
         let connect = |address: SocketAddr| async move {
-            match self.connect_to(Some(address.ip())).await {
+            match self.connect_to(Some(address.ip()), limit).await {
                 Err(sqlx::Error::Io(error)) => Err(error),
                 // A database that refuses for another reason has answered.
                 answer => Ok(answer),
@@ -137,14 +143,18 @@ impl DatabaseAddress {
         answer?
     }
 
-    async fn connect_to(&self, address: Option<IpAddr>) -> Result<Connection, sqlx::Error> {
+    async fn connect_to(
+        &self,
+        address: Option<IpAddr>,
+        limit: Duration,
+    ) -> Result<Connection, sqlx::Error> {
         match self {
             Self::Postgres(options) => {
                 let mut options = options.as_ref().clone();
                 if let Some(address) = address {
                     options = options.hostaddr(address);
                 }
-                let made = options.connect().await?;
+                let made = postgres::Session::connect(&options, limit).await?;
                 Ok(Connection::Postgres(Box::new(made)))
             }
             Self::MySql(options) => {
@@ -153,7 +163,7 @@ impl DatabaseAddress {
                 if let Some(address) = address {
                     options = options.host(&address.to_string()).tls_sni_servername(&name);
                 }
-                let made = options.connect().await?;
+                let made = mysql::connect(options, limit).await?;
                 Ok(Connection::MySql(Box::new(made)))
             }
         }
@@ -182,7 +192,7 @@ fn authorities(path: &Path) -> Result<Vec<u8>, OpenError> {
 /// One connection.
 #[derive(Debug)]
 pub(super) enum Connection {
-    Postgres(Box<PgConnection>),
+    Postgres(Box<postgres::Session>),
     MySql(Box<MySqlConnection>),
 }
 
@@ -229,25 +239,6 @@ impl Maker {
     pub(super) fn server(&self) -> String {
         self.place.server()
     }
-}
-
-impl Maker {
-    /// Connects. MariaDB and MySQL get a time limit, after which the database itself ends a query; PostgreSQL gets it with
-    /// each query.
-    async fn connect(&self) -> Result<Connection, sqlx::Error> {
-        let mut made = self.place.connect(self.answer_time).await?;
-        if let Connection::MySql(made) = &mut made {
-            // MariaDB's name for the setting comes first, then MySQL's.
-            let seconds = self.answer_time.as_secs_f64();
-            let limit = format!("SET SESSION max_statement_time = {seconds}");
-            if made.execute(AssertSqlSafe(limit)).await.is_err() {
-                let milliseconds = self.answer_time.as_millis();
-                let limit = format!("SET SESSION max_execution_time = {milliseconds}");
-                made.execute(AssertSqlSafe(limit)).await?;
-            }
-        }
-        Ok(made)
-    }
 
     fn given_up(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
         self.given_up.lock().unwrap_or_else(PoisonError::into_inner)
@@ -259,7 +250,7 @@ impl managed::Manager for Maker {
     type Error = ConnectError;
 
     async fn create(&self) -> Result<Connection, ConnectError> {
-        let made = self.connect().await;
+        let made = self.place.connect(self.answer_time).await;
         made.map_err(|error| {
             self.counters.failures.fetch_add(1, Relaxed);
             let says = database_message(&error);

@@ -6,12 +6,11 @@ use std::time::Duration;
 use castor_proto::ticket::Principal;
 use deadpool::managed::{self, PoolError};
 use prometheus::core::Collector;
-use serde_json::Value;
-use sqlx::{AssertSqlSafe, Executor as _, Row as _};
 use tokio::time::timeout;
 
+use super::columns::{Columns, values_of};
 use super::connections::{Connection, Connections, Counters, DatabaseAddress, Maker};
-use super::errors::{FetchError, OpenError};
+use super::errors::{FetchError, OpenError, QueryError};
 use super::query::{Dialect, Query};
 use super::{Attributes, merge, mysql};
 use castor_config::{DatabaseSettings, Merge};
@@ -27,15 +26,6 @@ pub(super) struct Answer {
     pub(super) is_truncated: bool,
 }
 
-/// PostgreSQL turns every column into text, and numbers keep their notation. The line break is needed because the
-/// configured query may end with a comment.
-const POSTGRES: [&str; 2] = [
-    "SELECT (SELECT jsonb_object_agg(key, CASE jsonb_typeof(value) WHEN 'number' THEN to_jsonb(value #>> '{}') \
-     ELSE value END) FROM jsonb_each(to_jsonb(castor_row)))::text FROM (",
-    "\n) AS castor_row LIMIT ",
-];
-const MYSQL: [&str; 2] = ["SELECT * FROM (", "\n) AS castor_row LIMIT "];
-
 /// A database and its query.
 #[derive(Debug)]
 pub(crate) struct Database {
@@ -43,21 +33,23 @@ pub(crate) struct Database {
     counters: Arc<Counters>,
     query: Query,
     /// If each row has one attribute: the columns with its name and its value.
-    columns: Option<(String, String)>,
+    pairs: Option<(String, String)>,
+    columns: Columns,
     answer_time: Duration,
 }
 
 impl Database {
     /// Reads the settings without connecting.
-    pub(crate) fn open(settings: &DatabaseSettings<'_>) -> Result<Self, OpenError> {
+    pub(crate) fn open(
+        settings: &DatabaseSettings<'_>,
+        columns: Columns,
+    ) -> Result<Self, OpenError> {
         let place = DatabaseAddress::of(settings)?;
-        let (dialect, [before, after]) = match &place {
-            DatabaseAddress::Postgres(_) => (Dialect::Postgres, POSTGRES),
-            DatabaseAddress::MySql(_) => (Dialect::MySql, MYSQL),
+        let dialect = match &place {
+            DatabaseAddress::Postgres(_) => Dialect::Postgres,
+            DatabaseAddress::MySql(_) => Dialect::MySql,
         };
-        let query = Query::parse(settings.query, dialect);
-        let mut query = query.map_err(OpenError::Query)?;
-        query.sql = format!("{before}{}{after}{ROWS_MAX}", query.sql);
+        let query = Query::parse(settings.query, dialect).map_err(OpenError::Query)?;
         let answer_time = settings.answer_time;
         let maker = Maker::new(place, settings.tls, answer_time);
         let counters = maker.counters();
@@ -70,14 +62,28 @@ impl Database {
             pool: pool?,
             counters,
             query,
-            columns: None,
+            pairs: None,
+            columns,
             answer_time,
         })
     }
 
     /// Reads each row as one attribute, with its name and value in these columns.
-    pub(super) fn with_pairs(self, columns: Option<(String, String)>) -> Self {
-        Self { columns, ..self }
+    pub(super) fn with_pairs(self, pairs: Option<(String, String)>) -> Self {
+        let columns = match pairs.clone() {
+            Some((name, value)) => Columns::Named(vec![name, value]),
+            None => self.columns,
+        };
+        Self {
+            pairs,
+            columns,
+            ..self
+        }
+    }
+
+    /// Whether the query is known to return every row that has the parameter in `column`.
+    pub(crate) fn searches_by(&self, column: &str) -> bool {
+        self.query.searches_by(column)
     }
 
     /// The metrics of its connections.
@@ -101,12 +107,18 @@ impl Database {
 
     /// The attributes of the user with these parameters.
     pub(super) async fn ask(self: &Arc<Self>, values: &[String]) -> Result<Answer, FetchError> {
-        let rows = self.fetch(values).await?;
-        let is_truncated = rows.len() >= ROWS_MAX;
-        Ok(Answer {
-            attributes: self.collected(rows)?,
-            is_truncated,
-        })
+        match self.fetch(values).await {
+            Ok(rows) => Ok(Answer {
+                is_truncated: rows.len() >= ROWS_MAX,
+                attributes: self.merge_rows(rows),
+            }),
+            Err(FetchError::Unrepresentable) => Ok(Answer {
+                attributes: Attributes::new(),
+                // Another placeholder might have matched rows.
+                is_truncated: values.len() > 1,
+            }),
+            Err(error) => Err(error),
+        }
     }
 
     /// The rows for these parameters, at most [`ROWS_MAX`].
@@ -140,126 +152,47 @@ impl Database {
             }
             Err(_) => return Err(late()),
         };
-        let rows = timeout(self.answer_time, self.on(&mut connection, values)).await;
-        if !matches!(rows, Ok(Ok(_))) {
+        let rows = timeout(self.answer_time, self.run(&mut connection, values)).await;
+        if matches!(rows, Err(_) | Ok(Err(QueryError::Failed(_)))) {
             // The answer may still arrive, or a transaction be open, so the connection cannot be used again.
             drop(managed::Object::take(connection));
         }
-        match rows {
-            Ok(rows) => rows.map_err(|cause| FetchError::Failed {
+        let rows = rows.map_err(|_| late())?.map_err(|error| match error {
+            QueryError::Unrepresentable => FetchError::Unrepresentable,
+            QueryError::Failed(cause) => FetchError::Failed {
                 server: server(),
                 cause,
-            }),
-            Err(_) => Err(late()),
-        }
+            },
+        })?;
+        rows.iter().try_for_each(|row| self.columns.check(row))?;
+        Ok(rows)
     }
 
-    async fn on(
+    async fn run(
         &self,
         connection: &mut Connection,
         values: &[String],
-    ) -> Result<Vec<Attributes>, sqlx::Error> {
-        let sql = AssertSqlSafe(self.query.sql.clone());
+    ) -> Result<Vec<Attributes>, QueryError> {
+        let (sql, columns) = (&self.query.sql, &self.columns);
         match connection {
-            Connection::Postgres(connection) => {
-                // A pooler such as PgBouncer may give each transaction another connection to the database. So the limit for
-                // the query belongs to the transaction, and the prepared statement has no name.
-                let limit = self.answer_time.as_millis();
-                let begin = format!("BEGIN; SET LOCAL statement_timeout = {limit}");
-                connection.execute(AssertSqlSafe(begin)).await?;
-                let mut query = sqlx::query(sql).persistent(false);
-                for value in values {
-                    query = query.bind(value.as_str());
-                }
-                let rows = query.fetch_all(&mut **connection).await;
-                let end = if rows.is_ok() { "COMMIT" } else { "ROLLBACK" };
-                let ended = connection.execute(end).await;
-                let rows = rows?;
-                ended?;
-                let texts = rows.iter().map(|row| row.try_get::<Option<&str>, _>(0));
-                let texts: Vec<Option<&str>> = texts.collect::<Result<_, _>>()?;
-                texts.into_iter().flatten().map(columns_of_json).collect()
-            }
-            Connection::MySql(connection) => {
-                let mut query = sqlx::query(sql);
-                for value in values {
-                    query = query.bind(value.as_str());
-                }
-                let rows = query.fetch_all(&mut **connection).await?;
-                rows.iter().map(mysql::read_row).collect()
-            }
+            Connection::Postgres(session) => session.fetch(sql, values, columns).await,
+            Connection::MySql(connection) => mysql::fetch(connection, sql, values, columns).await,
         }
     }
 
     /// The attributes of all rows, each value once.
-    fn collected(&self, rows: Vec<Attributes>) -> Result<Attributes, FetchError> {
+    fn merge_rows(&self, rows: Vec<Attributes>) -> Attributes {
         let mut all = Attributes::new();
         for row in rows {
-            let row = match &self.columns {
+            let row = match &self.pairs {
                 None => row,
-                Some((name, value)) => pair(&row, name, value)?,
+                Some((name, value)) => values_of(&row, name)
+                    .iter()
+                    .map(|name| (name.clone(), values_of(&row, value).to_vec()))
+                    .collect(),
             };
             merge(&mut all, &row, Merge::Append);
         }
-        Ok(all)
-    }
-}
-
-/// The attribute of a row that has the name in one column and the value in another.
-fn pair(row: &Attributes, name: &str, value: &str) -> Result<Attributes, FetchError> {
-    let column = |wanted: &str| {
-        let mut row = row.iter();
-        let found = row.find(|(name, _)| name.eq_ignore_ascii_case(wanted));
-        let missing = || FetchError::NoPairColumn(wanted.to_owned());
-        found.map(|(_, values)| values).ok_or_else(missing)
-    };
-    let (names, values) = (column(name)?, column(value)?);
-    let named = names.first().map(|name| (name.clone(), values.clone()));
-    Ok(named.into_iter().collect())
-}
-
-fn columns_of_json(text: &str) -> Result<Attributes, sqlx::Error> {
-    let columns: serde_json::Map<String, Value> =
-        serde_json::from_str(text).map_err(|error| sqlx::Error::Decode(error.into()))?;
-    let columns = columns.into_iter().map(|(name, value)| {
-        let values = match value {
-            Value::Array(values) => values.into_iter().filter_map(scalar).collect(),
-            one => scalar(one).into_iter().collect(),
-        };
-        (name, values)
-    });
-    Ok(columns.collect())
-}
-
-fn scalar(value: Value) -> Option<String> {
-    match value {
-        Value::Null => None,
-        Value::String(text) => Some(text),
-        other => Some(other.to_string()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_row_is_its_columns_or_one_attribute() {
-        let row = r#"{"n": "unit", "v": ["a", null, "b"], "x": null, "pay": "12.50", "is": true}"#;
-        let row = columns_of_json(row).unwrap();
-        let values = |name: &str| {
-            let found = row.iter().find(|(there, _)| there == name);
-            found.map(|(_, values)| values.join(" ")).unwrap()
-        };
-        assert_eq!(
-            [values("v"), values("x"), values("pay"), values("is")],
-            ["a b", "", "12.50", "true"]
-        );
-        let both = vec!["a".to_owned(), "b".to_owned()];
-        assert_eq!(pair(&row, "N", "V").unwrap(), [("unit".to_owned(), both)]);
-        assert!(matches!(
-            pair(&row, "name", "v"),
-            Err(FetchError::NoPairColumn(_))
-        ));
+        all
     }
 }

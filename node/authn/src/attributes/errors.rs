@@ -74,10 +74,44 @@ pub(crate) enum FetchError {
     Late { server: String, limit: Duration },
     #[error("{server}: {}", database_message(.cause))]
     Failed { server: String, cause: sqlx::Error },
-    #[error("the query returns no column {0:?}: check name_column and value_column")]
-    NoPairColumn(String),
+    #[error(
+        "the query returns no column {0}: add it to the query, or remove it from attributes or the setting that names it"
+    )]
+    NoColumn(String),
+    #[error(
+        "the query returns several columns named {0} with different values: list the columns instead of *"
+    )]
+    AmbiguousColumn(String),
+    #[error("the database cannot represent the value of a placeholder")]
+    Unrepresentable,
     #[error(transparent)]
     Aborted(#[from] tokio::task::JoinError),
+}
+
+impl FetchError {
+    /// Whether the query is likely to fail for other users, too.
+    pub(super) fn is_outage(&self) -> bool {
+        match self {
+            Self::AmbiguousColumn(_) | Self::Unrepresentable => false,
+            Self::Failed { cause, .. } => !is_data_error(cause),
+            _ => true,
+        }
+    }
+}
+
+/// Why a query fails on an open connection.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum QueryError {
+    #[error("a parameter does not fit its type or encoding")]
+    Unrepresentable,
+    #[error(transparent)]
+    Failed(#[from] sqlx::Error),
+}
+
+/// Whether the SQLSTATE blames a value: a cardinality violation, a data exception or a violated constraint.
+pub(super) fn is_data_error(error: &sqlx::Error) -> bool {
+    let code = error.as_database_error().and_then(|error| error.code());
+    code.is_some_and(|code| matches!(code.get(..2), Some("21" | "22" | "23")))
 }
 
 /// The message of a database or its client, without the lines that name their source code.

@@ -4,15 +4,17 @@
 //! attributes that the user already has, and caches its answers for a while. If it does not answer, the sign-in fails,
 //! or goes on without it if it is optional.
 
+pub(super) mod columns;
 mod connections;
 pub(super) mod database;
 pub(super) mod errors;
 mod file;
 mod mysql;
+mod postgres;
 mod query;
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use castor_proto::ticket::Principal;
@@ -27,6 +29,7 @@ use super::{Authenticator as _, InForce};
 use castor_config::{self as config, Merge};
 use castor_util::boxed;
 use castor_util::clock;
+use columns::Columns;
 use database::{Answer, Database};
 pub use errors::OpenError;
 pub use file::People;
@@ -107,7 +110,13 @@ impl Source {
                 Kind::Ldap(Box::new(directory.map_err(wrong)?))
             }
             (None, None) => {
-                let database = Database::open(&settings.database().map_err(wrong)?);
+                let columns = if settings.attributes.is_empty() {
+                    Columns::All
+                } else {
+                    let listed = renamed(&settings.attributes).into_iter();
+                    Columns::Named(listed.map(|(column, _)| column).collect())
+                };
+                let database = Database::open(&settings.database().map_err(wrong)?, columns);
                 let database = database.map_err(|error| wrong(error.to_string()))?;
                 let pairs = settings
                     .name_column
@@ -204,12 +213,17 @@ impl Source {
                 is_truncated: false,
             };
             let mut answer = match &self.kind {
-                Kind::Database(database) => database
-                    .ask(&key)
-                    .await
-                    .map_err(|error| error.to_string())?,
+                Kind::Database(database) => database.ask(&key).await.map_err(|error| {
+                    if error.is_outage() {
+                        self.pause();
+                    }
+                    error.to_string()
+                })?,
                 Kind::File(people) => people.get(&person.id),
-                Kind::Ldap(directory) => whole(directory.attributes_of(&person.id).await?),
+                Kind::Ldap(directory) => {
+                    let found = directory.attributes_of(&person.id).await;
+                    whole(found.inspect_err(|_| self.pause())?)
+                }
             };
             answer.attributes = normalize(self.taken(answer.attributes));
             Ok::<_, String>(Arc::new(answer))
@@ -230,23 +244,27 @@ impl Source {
     /// As [`Self::ask`].
     #[boxed]
     pub async fn add_to(&self, person: &mut Principal) -> Result<Added, String> {
-        let silent_since = || {
-            self.silent_since
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
-        let since = *silent_since();
+        let since = *self.silent_since();
         if self.is_optional && since.is_some_and(|since| since.elapsed() < SILENT) {
             return Err("skipped because it failed a moment ago".to_owned());
         }
-        let found = self.ask(person).await;
-        *silent_since() = found.is_err().then(clock::monotonic);
-        let found = found?;
+        let found = self.ask(person).await?;
+        *self.silent_since() = None;
         merge(&mut person.attributes, &found.attributes, self.merge);
         Ok(Added {
             count: found.attributes.len(),
             is_truncated: found.is_truncated,
         })
+    }
+
+    fn pause(&self) {
+        *self.silent_since() = Some(clock::monotonic());
+    }
+
+    fn silent_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.silent_since
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn describe_incomplete(&self, is_truncated: bool) -> IncompleteSource {
@@ -281,13 +299,16 @@ impl Source {
         if self.attributes.is_empty() {
             return found;
         }
-        let wanted = self.attributes.iter().filter_map(|(here, there)| {
+        let mut taken = Attributes::new();
+        for (here, there) in &self.attributes {
             // A database may have changed the case of the names.
-            let mut found = found.iter();
-            let (_, values) = found.find(|(name, _)| name.eq_ignore_ascii_case(here))?;
-            Some((there.clone(), values.clone()))
-        });
-        wanted.collect()
+            let matching = found
+                .iter()
+                .filter(|(name, _)| name.eq_ignore_ascii_case(here));
+            let matching = matching.map(|(_, values)| (there.clone(), values.clone()));
+            merge(&mut taken, &matching.collect(), Merge::Append);
+        }
+        taken
     }
 }
 

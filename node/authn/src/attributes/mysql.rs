@@ -1,18 +1,141 @@
-//! Reads the rows of MySQL and MariaDB as text. Every type has a text, so no column of `SELECT *` fails a login.
+//! Runs a query in MySQL or MariaDB, and reads its rows as text.
+//!
+//! The query is sent as it is: inside another query, it would lose its `ORDER BY`.
 
-use sqlx::mysql::MySqlRow;
-use sqlx::{Column as _, Row as _, TypeInfo as _, ValueRef as _};
+use std::future::poll_fn;
+use std::time::Duration;
+
+use sqlx::mysql::{MySqlConnectOptions, MySqlDatabaseError, MySqlRow, MySqlSslMode};
+use sqlx::{
+    AssertSqlSafe, Column as _, ConnectOptions as _, Executor as _, MySqlConnection, Row as _,
+    SqlSafeStr as _, Statement as _, TypeInfo as _, ValueRef as _,
+};
 
 use super::Attributes;
+use super::columns::Columns;
+use super::database::ROWS_MAX;
+use super::errors::QueryError;
 use crate::ldap::shown;
 
-/// The columns of a row. `NULL` and the zero date have no value.
-pub(super) fn read_row(row: &MySqlRow) -> Result<Attributes, sqlx::Error> {
-    let columns = row.columns().iter().enumerate().map(|(place, column)| {
-        let values = read_column(row, place)?.into_iter().collect();
+/// The driver's handshake adds `IGNORE_SPACE`, and the padding of `CHAR` is no part of a value.
+const SQL_MODE: &str = "REPLACE(IF(FIND_IN_SET('IGNORE_SPACE', @@GLOBAL.sql_mode), @@sql_mode, \
+                        REPLACE(@@sql_mode, 'IGNORE_SPACE', '')), 'PAD_CHAR_TO_FULL_LENGTH', '')";
+/// The errors for a text that does not fit a character set.
+const CHARSET_ERRORS: [u16; 4] = [1267, 1270, 1271, 3988];
+/// MySQL's errors for a text that is not a UUID or a date. Their messages quote the text.
+const VALUE_ERRORS: [u16; 2] = [1411, 1525];
+
+/// Connects. The database itself ends a query after `limit`.
+pub(super) async fn connect(
+    options: MySqlConnectOptions,
+    limit: Duration,
+) -> Result<MySqlConnection, sqlx::Error> {
+    let is_plain = matches!(options.get_ssl_mode(), MySqlSslMode::Disabled);
+    let mut connection = match options.connect().await {
+        // MySQL 8 takes a password that it has not cached only encrypted, and its generated certificate names no host.
+        // The server is on this host, where even a connection without TLS is allowed.
+        Err(sqlx::Error::Configuration(_)) if is_plain => {
+            match options.ssl_mode(MySqlSslMode::Required).connect().await {
+                Err(sqlx::Error::Tls(cause)) => {
+                    let remedy = format!(
+                        "{cause}; MySQL needs TLS to check the password: enable it in the server"
+                    );
+                    return Err(sqlx::Error::Tls(remedy.into()));
+                }
+                result => result?,
+            }
+        }
+        // On a Unix socket, MySQL 8 takes the driver's request for its public key as a wrong password.
+        Err(denied @ sqlx::Error::Database(_)) if is_plain && options.get_socket().is_some() => {
+            let options = options.ssl_mode(MySqlSslMode::Required);
+            options.connect().await.map_err(|_| denied)?
+        }
+        result => result?,
+    };
+    let set = |time_limit: String| {
+        AssertSqlSafe(format!(
+            "SET SESSION sql_mode = {SQL_MODE}, sql_select_limit = {ROWS_MAX}, {time_limit}"
+        ))
+    };
+    let mariadb = set(format!("max_statement_time = {}", limit.as_secs_f64()));
+    if connection.execute(mariadb).await.is_err() {
+        let mysql = set(format!("max_execution_time = {}", limit.as_millis()));
+        connection.execute(mysql).await?;
+    }
+    Ok(connection)
+}
+
+/// Returns at most [`ROWS_MAX`] rows.
+pub(super) async fn fetch(
+    connection: &mut MySqlConnection,
+    sql: &str,
+    values: &[String],
+    columns: &Columns,
+) -> Result<Vec<Attributes>, QueryError> {
+    let values: Vec<_> = values.iter().map(|value| Some(value.as_str())).collect();
+    match run(connection, sql, &values, columns).await {
+        Err(error) if blames_parameter(&error, &values) => {
+            // A mistake in the query also fails without the parameters.
+            run(connection, sql, &vec![None; values.len()], columns).await?;
+            Err(QueryError::Unrepresentable)
+        }
+        rows => Ok(rows?),
+    }
+}
+
+async fn run(
+    connection: &mut MySqlConnection,
+    sql: &str,
+    values: &[Option<&str>],
+    columns: &Columns,
+) -> Result<Vec<Attributes>, sqlx::Error> {
+    let statement = connection
+        .prepare(AssertSqlSafe(sql.to_owned()).into_sql_str())
+        .await?;
+    if statement.columns().is_empty() {
+        return Err(sqlx::Error::Configuration(
+            "the query must be a SELECT".into(),
+        ));
+    }
+    let mut query = statement.query();
+    for value in values {
+        query = query.bind(*value);
+    }
+    let (mut stream, mut rows) = (query.fetch(connection), Vec::new());
+    while let Some(row) = poll_fn(|context| stream.as_mut().poll_next(context)).await {
+        let row = row?;
+        // A `LIMIT` in the query overrides `sql_select_limit`.
+        if rows.len() < ROWS_MAX {
+            rows.push(read_row(&row, columns)?);
+        }
+    }
+    Ok(rows)
+}
+
+fn blames_parameter(error: &sqlx::Error, values: &[Option<&str>]) -> bool {
+    let error = error
+        .as_database_error()
+        .and_then(|error| error.try_downcast_ref::<MySqlDatabaseError>());
+    error.is_some_and(|error| {
+        values.iter().flatten().any(|value| {
+            CHARSET_ERRORS.contains(&error.number()) && !value.is_ascii()
+                || VALUE_ERRORS.contains(&error.number())
+                    && error.message().contains(&format!("'{value}'"))
+        })
+    })
+}
+
+/// `NULL` and the zero date have no value.
+fn read_row(row: &MySqlRow, columns: &Columns) -> Result<Attributes, sqlx::Error> {
+    let wanted = row
+        .columns()
+        .iter()
+        .filter(|column| columns.contains(column.name()));
+    let read = wanted.map(|column| {
+        let values = read_column(row, column.ordinal())?.into_iter().collect();
         Ok((column.name().to_owned(), values))
     });
-    columns.collect()
+    read.collect()
 }
 
 fn read_column(row: &MySqlRow, place: usize) -> Result<Option<String>, sqlx::Error> {

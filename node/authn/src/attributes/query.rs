@@ -64,6 +64,33 @@ impl Query {
         Ok(Self { sql, parameters })
     }
 
+    /// Whether the text shows that the query returns every row that has the parameter in `column`: a condition names both,
+    /// and nothing limits the rows. `column` may be an alias.
+    pub(super) fn searches_by(&self, column: &str) -> bool {
+        let (sql, column) = (self.sql.to_lowercase(), column.to_lowercase());
+        let words: Vec<&str> = sql
+            .split(|c: char| !c.is_alphanumeric() && !"_$?".contains(c))
+            .filter(|word| !word.is_empty())
+            .collect();
+        let is_column = |word: &&str| {
+            *word == column
+                || words
+                    .windows(3)
+                    .any(|three| three == [*word, "as", column.as_str()])
+        };
+        let is_keyword = |word: &&str| {
+            matches!(
+                *word,
+                "from" | "join" | "on" | "where" | "and" | "or" | "group" | "order" | "union"
+            )
+        };
+        !words.iter().any(|word| matches!(*word, "limit" | "fetch"))
+            && words.split(is_keyword).any(|condition| {
+                condition.iter().any(is_column)
+                    && condition.iter().any(|word| word.starts_with(['$', '?']))
+            })
+    }
+
     /// An attribute that the query needs and the user does not have.
     pub(super) fn lacks(&self, person: &Principal) -> Option<&str> {
         let mut parameters = self.parameters.iter().map(String::as_str);

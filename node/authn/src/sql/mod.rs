@@ -7,6 +7,7 @@ mod hash;
 mod plain_text;
 mod sha_crypt;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use castor_config::{Merge, UserDatabase};
 use castor_proto::ticket::Principal;
 use prometheus::core::Collector;
 
+use super::attributes::columns::{Columns, values_of};
 use super::attributes::database::{Database, ROWS_MAX};
 use super::attributes::errors::{FetchError, OpenError};
 use super::attributes::{Attributes, merge, normalize};
@@ -26,13 +28,15 @@ use super::spelling::{self, composed, folded};
 use super::{
     AccountDetails, Authenticator, BoxFuture, Credential, Identity, Rejection, Trace, Verdict,
 };
-use hash::{ForeignHash, HashRules};
+use hash::{ForeignHash, HashRules, UnusableHash};
 
 /// The handler of one database.
 pub struct SqlAuthenticator {
     name: &'static str,
     settings: UserDatabase,
     absent_after: Duration,
+    /// Whether the query is known to return every row that has a given user name.
+    searches_by_name: bool,
     database: Arc<Database>,
     pool: Arc<HashPool>,
     /// The hash that was last checked. Passwords for unknown names are checked against it, which takes as long.
@@ -56,12 +60,36 @@ pub struct UnusableDatabase {
 /// A row without its attributes.
 #[derive(PartialEq, Eq)]
 struct Account {
+    /// The name that services receive.
     name: String,
+    stored_name: String,
     hash: String,
     salt: String,
     identity: Identity,
     is_disabled: bool,
     is_expired: bool,
+}
+
+impl Account {
+    /// Without an id, only the hash tells two accounts with one name apart.
+    fn is_same_as(&self, other: &Self) -> bool {
+        self.stored_name == other.stored_name
+            && self.identity == other.identity
+            && (self.identity.id().is_some() || self.hash == other.hash)
+    }
+}
+
+/// Why a row may not use its name.
+#[derive(Debug, thiserror::Error)]
+enum NameError {
+    #[error(
+        "the user name of a row equals that of another row, apart from surrounding whitespace or Unicode form: rename one of them"
+    )]
+    Taken,
+    #[error(
+        "the user name of a row has surrounding whitespace or decomposed letters, and the query cannot show that no other row has that name: correct the row"
+    )]
+    Unverified,
 }
 
 /// Why a name has no account that could be checked.
@@ -84,13 +112,6 @@ enum ReadError {
     #[error("the query returns {ROWS_MAX} rows or more for one user")]
     TooManyRows,
     #[error(
-        "the query returns no column {0}: add it to the query, or correct the setting that names it"
-    )]
-    NoColumn(String),
-    /// Leaving the attribute out would let the user pass a rule that denies by it.
-    #[error("the query returns no column {0}: add it to the query, or remove it from attributes")]
-    NoAttributeColumn(String),
-    #[error(
         "the column {0} is neither true nor false: return a condition in its place, such as {0} IS NOT NULL"
     )]
     NotAFlag(String),
@@ -111,7 +132,11 @@ impl SqlAuthenticator {
             cause,
         };
         let wrong_time = |says| wrong(OpenError::Time(says));
-        let database = Database::open(&settings.database().map_err(wrong_time)?).map_err(wrong)?;
+        let database = Database::open(
+            &settings.database().map_err(wrong_time)?,
+            list_columns(settings),
+        )
+        .map_err(wrong)?;
         if let Some(other) = database.lacks(&Principal::default()) {
             return Err(wrong(OpenError::UnknownPlaceholder(other.to_owned())));
         }
@@ -119,6 +144,7 @@ impl SqlAuthenticator {
             name: interned(&settings.name),
             absent_after: settings.absent_after().map_err(wrong_time)?,
             settings: settings.clone(),
+            searches_by_name: database.searches_by(&settings.user_column),
             database: Arc::new(database),
             pool,
             decoy: ArcSwapOption::empty(),
@@ -139,18 +165,23 @@ impl SqlAuthenticator {
             .database
             .fetch(&self.database.values(&user).unwrap_or_default())
             .await
-            .map_err(ReadError::Fetch)?;
+            .map_err(|error| match error {
+                FetchError::Unrepresentable => Miss::Rejected(Rejection::UnknownUser),
+                error => ReadError::Fetch(error).into(),
+            })?;
         if rows.len() >= ROWS_MAX {
             return Err(ReadError::TooManyRows.into());
         }
+        let stored_name = |row: &Attributes| read_text(row, &self.settings.user_column);
+        // MariaDB also returns the row `admin ` for `admin`, which must not lock the owner of the name out.
+        let stored_names: HashSet<String> = rows.iter().map(stored_name).collect();
+        rows.retain(|row| {
+            let stored = stored_name(row);
+            let name = normalize_name(&stored);
+            name == stored || !stored_names.contains(&name)
+        });
         // Another user's email column must not capture a name.
-        let has_name = |row: &Attributes| {
-            values_of(row, &self.settings.user_column).is_some_and(|names| {
-                names
-                    .first()
-                    .is_some_and(|one| composed(one.trim()) == user.id)
-            })
-        };
+        let has_name = |row: &Attributes| normalize_name(&stored_name(row)) == user.id;
         if rows.iter().any(has_name) {
             rows.retain(has_name);
         }
@@ -162,8 +193,7 @@ impl SqlAuthenticator {
                 return Err(Miss::Rejected(Rejection::Ambiguous));
             }
             for (column, name) in &wanted {
-                let values = values_of(row, column)
-                    .ok_or_else(|| ReadError::NoAttributeColumn(column.clone()))?;
+                let values = values_of(row, column);
                 merge(
                     &mut attributes,
                     &vec![(name.clone(), values.to_vec())],
@@ -176,13 +206,11 @@ impl SqlAuthenticator {
 
     fn read_account(&self, row: &Attributes) -> Result<Account, ReadError> {
         let settings = &self.settings;
-        let text = |column: &str| {
-            let text =
-                values_of(row, column).map(|values| values.first().cloned().unwrap_or_default());
-            text.ok_or_else(|| ReadError::NoColumn(column.to_owned()))
-        };
-        let optional = |column: &Option<String>| column.as_deref().map(text).transpose();
-        let flag = |column: &Option<String>| match optional(column)?
+        let optional = |column: &Option<String>| Some(read_text(row, column.as_ref()?));
+        // An array with several values is not a flag.
+        let flag = |column: &Option<String>| match column
+            .as_ref()
+            .map(|column| values_of(row, column).join(","))
             .unwrap_or_default()
             .trim()
             .to_ascii_lowercase()
@@ -192,15 +220,17 @@ impl SqlAuthenticator {
             "1" | "t" | "true" | "y" | "yes" => Ok(true),
             _ => Err(ReadError::NotAFlag(column.clone().unwrap_or_default())),
         };
-        let name = composed(text(&settings.user_column)?.trim()).into_owned();
+        let stored_name = read_text(row, &settings.user_column);
+        let name = normalize_name(&stored_name);
         if name.is_empty() || name.len() > USERNAME_MAX || name.contains(char::is_control) {
             return Err(ReadError::NotAName(settings.user_column.clone()));
         }
         Ok(Account {
             name,
-            hash: text(&settings.password_column)?,
-            salt: optional(&settings.salt_column)?.unwrap_or_default(),
-            identity: match optional(&settings.id_column)? {
+            stored_name,
+            hash: read_text(row, &settings.password_column),
+            salt: optional(&settings.salt_column).unwrap_or_default(),
+            identity: match optional(&settings.id_column) {
                 None => Identity::Name,
                 Some(id) if id.is_empty() => Identity::Untold,
                 Some(id) => Identity::new(self.name, &id),
@@ -212,22 +242,17 @@ impl SqlAuthenticator {
 
     async fn check(&self, credential: &Credential) -> Result<Verdict, Miss> {
         let (account, attributes) = self.find(credential.username()).await?;
-        if account.hash.trim().is_empty() {
-            self.imitate_check(credential).await;
-            return Err(Miss::Rejected(Rejection::NoPassword));
-        }
-        let rules = HashRules {
-            format: self.settings.hash_format,
-            salt_first: self.settings.salt_first,
-            allow_weak: self.settings.allow_weak_hashes,
-        };
-        let hash = match ForeignHash::parse(&account.hash, &account.salt, rules) {
-            Ok(hash) => Arc::new(hash),
+        let hash = match self.parse_hash(&account) {
+            Ok(Some(hash)) => Arc::new(hash),
+            Ok(None) => {
+                self.imitate_check(credential).await;
+                return Err(Miss::Rejected(Rejection::NoPassword));
+            }
             Err(problem) => {
                 // An outage page would show that the name exists.
                 self.log_failure(&problem.to_string());
                 self.imitate_check(credential).await;
-                return Err(Miss::Rejected(Rejection::NoPassword));
+                return Err(Miss::Rejected(Rejection::UnreadableHash));
             }
         };
         self.decoy.store(Some(Arc::clone(&hash)));
@@ -238,23 +263,69 @@ impl SqlAuthenticator {
                 Ok(true) if account.is_disabled => Verdict::Told(Rejection::Disabled),
                 Ok(true) if account.is_expired => Verdict::Told(Rejection::PasswordExpired),
                 Ok(true) => {
-                    self.check_findable(&account, credential.username()).await?;
-                    accept(account, attributes)
+                    self.check_name(&account, credential.username()).await?;
+                    accept(account, attributes, None)
                 }
             },
         )
     }
 
-    /// Later checks know only the user name. If the query did not find it, they would take the account for deleted.
-    async fn check_findable(&self, account: &Account, typed: &str) -> Result<(), Miss> {
-        if account.name == composed(typed) {
-            return Ok(());
+    async fn check_without_password(&self, username: &str) -> Result<Verdict, Miss> {
+        let (account, attributes) = self.find(username).await?;
+        if account.is_disabled {
+            return Err(Miss::Rejected(Rejection::Disabled));
         }
-        match self.find(&account.name).await {
-            Ok((again, _)) if again.name == account.name => Ok(()),
-            Err(Miss::Unavailable(error)) => Err(error.into()),
-            _ => Err(ReadError::NotFindable(self.settings.user_column.clone()).into()),
+        match self.check_name(&account, username).await {
+            // The name is as stored, and no other row has it.
+            Err(Miss::Unavailable(ReadError::NotFindable(_))) => {}
+            result => result?,
         }
+        let password_problem = match self.parse_hash(&account) {
+            Ok(Some(_)) => account.is_expired.then_some(Rejection::PasswordExpired),
+            Ok(None) => Some(Rejection::NoPassword),
+            Err(_) => Some(Rejection::UnreadableHash),
+        };
+        Ok(accept(account, attributes, password_problem))
+    }
+
+    /// `None` if the account has no password.
+    fn parse_hash(&self, account: &Account) -> Result<Option<ForeignHash>, UnusableHash> {
+        if account.hash.trim().is_empty() {
+            return Ok(None);
+        }
+        let rules = HashRules {
+            format: self.settings.hash_format,
+            salt_first: self.settings.salt_first,
+            allow_weak: self.settings.allow_weak_hashes,
+        };
+        ForeignHash::parse(&account.hash, &account.salt, rules).map(Some)
+    }
+
+    /// Checks that the name which services receive leads back to this account. Later checks know only that name.
+    async fn check_name(&self, account: &Account, typed: &str) -> Result<(), Miss> {
+        let found;
+        let owner = if account.name == composed(typed) {
+            Some(account)
+        } else {
+            found = match self.find(&account.name).await {
+                Ok((other, _)) => Some(other),
+                Err(Miss::Rejected(Rejection::UnknownUser)) => None,
+                Err(Miss::Rejected(_)) => return Err(self.refuse_name(&NameError::Taken)),
+                Err(unavailable) => return Err(unavailable),
+            };
+            found.as_ref().filter(|other| other.name == account.name)
+        };
+        let column = &self.settings.user_column;
+        check_name_owner(account, owner, self.searches_by_name)
+            .map_err(|error| self.refuse_name(&error))?;
+        owner
+            .map(drop)
+            .ok_or_else(|| ReadError::NotFindable(column.clone()).into())
+    }
+
+    fn refuse_name(&self, error: &NameError) -> Miss {
+        self.log_failure(&error.to_string());
+        Miss::Rejected(Rejection::Ambiguous)
     }
 
     fn to_verdict(&self, result: Result<Verdict, Miss>) -> Verdict {
@@ -296,14 +367,7 @@ impl Authenticator for SqlAuthenticator {
     }
 
     fn admit<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Verdict> {
-        Box::pin(async move {
-            self.to_verdict(self.find(username).await.map(|(account, attributes)| {
-                match account.is_disabled {
-                    true => Verdict::Rejected(Rejection::Disabled),
-                    false => accept(account, attributes),
-                }
-            }))
-        })
+        Box::pin(async move { self.to_verdict(self.check_without_password(username).await) })
     }
 
     fn knows<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
@@ -353,9 +417,53 @@ impl Authenticator for SqlAuthenticator {
     }
 }
 
-fn accept(account: Account, attributes: Attributes) -> Verdict {
+fn list_columns(settings: &UserDatabase) -> Columns {
+    let optional = [
+        &settings.id_column,
+        &settings.salt_column,
+        &settings.disabled_column,
+        &settings.expired_column,
+    ];
+    let mut names = vec![
+        settings.user_column.clone(),
+        settings.password_column.clone(),
+    ];
+    names.extend(optional.into_iter().flatten().cloned());
+    names.extend(
+        renamed(&settings.attributes)
+            .into_iter()
+            .map(|(column, _)| column),
+    );
+    Columns::Named(names)
+}
+
+/// The name that services receive for a stored name.
+fn normalize_name(stored: &str) -> String {
+    composed(stored.trim()).into_owned()
+}
+
+/// Decides whether an account may use its normalized name. `owner` is the account that the query returns for that name.
+fn check_name_owner(
+    account: &Account,
+    owner: Option<&Account>,
+    searches_by_name: bool,
+) -> Result<(), NameError> {
+    match owner {
+        Some(owner) if !owner.is_same_as(account) => Err(NameError::Taken),
+        Some(_) if searches_by_name => Ok(()),
+        _ if account.name == account.stored_name => Ok(()),
+        _ => Err(NameError::Unverified),
+    }
+}
+
+fn accept(
+    account: Account,
+    attributes: Attributes,
+    password_problem: Option<Rejection>,
+) -> Verdict {
     let details = AccountDetails {
         identity: account.identity,
+        password_problem,
         ..AccountDetails::default()
     };
     Verdict::Accepted(
@@ -367,10 +475,6 @@ fn accept(account: Account, attributes: Attributes) -> Verdict {
     )
 }
 
-/// A database may have changed the case of a column's name.
-fn values_of<'a>(row: &'a Attributes, column: &str) -> Option<&'a [String]> {
-    let found = row
-        .iter()
-        .find(|(name, _)| name.eq_ignore_ascii_case(column));
-    found.map(|(_, values)| values.as_slice())
+fn read_text(row: &Attributes, column: &str) -> String {
+    values_of(row, column).first().cloned().unwrap_or_default()
 }

@@ -1,0 +1,57 @@
+//! Selects the columns of a query that Castor reads. A missing or ambiguous one is an error, because a user without its value
+//! could pass a rule that denies by it.
+
+use super::Attributes;
+use super::errors::FetchError;
+
+/// The columns that a source reads. No other column can fail a login.
+#[derive(Debug)]
+pub(crate) enum Columns {
+    All,
+    /// Names are compared without case, because a database may have changed it.
+    Named(Vec<String>),
+}
+
+impl Columns {
+    pub(super) fn contains(&self, column: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Named(names) => names.iter().any(|name| name.eq_ignore_ascii_case(column)),
+        }
+    }
+
+    /// Checks that a row has each column. Columns with the same name, such as the keys of a join, must agree.
+    pub(super) fn check(&self, row: &Attributes) -> Result<(), FetchError> {
+        match self {
+            Self::All => row
+                .iter()
+                .try_for_each(|(name, _)| check_column(row, name, str::eq)),
+            Self::Named(names) => names
+                .iter()
+                .try_for_each(|name| check_column(row, name, str::eq_ignore_ascii_case)),
+        }
+    }
+}
+
+/// The values of a named column in a checked row.
+pub(crate) fn values_of<'a>(row: &'a Attributes, column: &str) -> &'a [String] {
+    let found = row
+        .iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case(column));
+    found.map_or(&[], |(_, values)| values)
+}
+
+fn check_column(
+    row: &Attributes,
+    column: &str,
+    is_same: fn(&str, &str) -> bool,
+) -> Result<(), FetchError> {
+    let mut found = row.iter().filter(|(name, _)| is_same(name, column));
+    let (_, first) = found
+        .next()
+        .ok_or_else(|| FetchError::NoColumn(column.to_owned()))?;
+    if found.any(|(_, values)| values != first) {
+        return Err(FetchError::AmbiguousColumn(column.to_owned()));
+    }
+    Ok(())
+}

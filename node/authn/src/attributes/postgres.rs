@@ -1,0 +1,174 @@
+//! Runs a query in PostgreSQL, and reads its rows as text.
+//!
+//! A pooler such as PgBouncer may give each transaction another connection to the database. So all settings belong to a
+//! transaction, and prepared statements have no names.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use serde_json::value::RawValue;
+use sqlx::postgres::{PgConnectOptions, PgRow};
+use sqlx::{
+    AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, PgConnection, Row as _,
+};
+
+use super::Attributes;
+use super::columns::Columns;
+use super::database::ROWS_MAX;
+use super::errors::{QueryError, is_data_error};
+
+/// Returns commands that restore the settings which the driver overrides: from the URL's options in `$1`, the role or the
+/// database. The override hides the server's own `timezone`, so `log_timezone` stands in for it; `initdb` sets both alike.
+const RESTORE_SETTINGS: &str = r"
+    SELECT format('SET LOCAL %s = %L', name, coalesce(
+        substring($1 FROM '(?i)(?:-c *|--)' || name || '=(\S+)'),
+        (SELECT split_part(entry, '=', 2) FROM pg_db_role_setting, unnest(setconfig) AS entry
+         WHERE entry ILIKE name || '=%'
+           AND setrole IN (0, (SELECT oid FROM pg_roles WHERE rolname = session_user))
+           AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+         ORDER BY setrole DESC, setdatabase DESC LIMIT 1),
+        current_setting(fallback)))
+    FROM (VALUES ('timezone', 'log_timezone'), ('datestyle', 'datestyle')) AS setting(name, fallback)";
+
+/// A connection and the settings of its transactions.
+#[derive(Debug)]
+pub(super) struct Session {
+    connection: PgConnection,
+    /// The commands that start a transaction.
+    begin: String,
+}
+
+impl Session {
+    /// Connects. The database itself ends a query after `limit`.
+    pub(super) async fn connect(
+        options: &PgConnectOptions,
+        limit: Duration,
+    ) -> Result<Self, sqlx::Error> {
+        let mut session = Self {
+            connection: options.connect().await?,
+            begin: format!("BEGIN; SET LOCAL statement_timeout = {}", limit.as_millis()),
+        };
+        session.begin().await?;
+        for row in session
+            .run(RESTORE_SETTINGS, &[options.get_options()])
+            .await?
+        {
+            session.begin.extend(["; ", row.try_get::<&str, _>(0)?]);
+        }
+        session.connection.execute("COMMIT").await?;
+        Ok(session)
+    }
+
+    pub(super) async fn ping(&mut self) -> Result<(), sqlx::Error> {
+        self.connection.ping().await
+    }
+
+    /// Returns at most [`ROWS_MAX`] rows. After [`QueryError::Failed`], a transaction may be open.
+    pub(super) async fn fetch(
+        &mut self,
+        sql: &str,
+        values: &[String],
+        columns: &Columns,
+    ) -> Result<Vec<Attributes>, QueryError> {
+        let values: Vec<_> = values.iter().map(|value| Some(value.as_str())).collect();
+        self.begin().await?;
+        let names = match self.list_columns(sql, &values).await {
+            Err(error) if is_data_error(&error) => {
+                // No row was read, so the cause is a parameter, unless the query also fails without them.
+                self.connection.execute("ROLLBACK").await?;
+                self.begin().await?;
+                self.list_columns(sql, &vec![None; values.len()]).await?;
+                self.connection.execute("ROLLBACK").await?;
+                return Err(QueryError::Unrepresentable);
+            }
+            names => names?,
+        };
+        let aliases: Vec<_> = (0..names.len()).map(|index| format!("c{index}")).collect();
+        let (names, selected): (Vec<_>, Vec<_>) = names
+            .into_iter()
+            .zip(&aliases)
+            .filter(|(name, _)| columns.contains(name))
+            .map(|(name, alias)| (name, select_as_json(alias)))
+            .unzip();
+        // The line break ends a comment at the end of the query.
+        let sql = format!(
+            "SELECT {} FROM (SELECT * FROM ({sql}\n) AS castor_query LIMIT {ROWS_MAX}) AS castor_row({})",
+            selected.join(", "),
+            aliases.join(", ")
+        );
+        let rows = self.run(&sql, &values).await?;
+        self.connection.execute("COMMIT").await?;
+        rows.iter().map(|row| Ok(read_row(row, &names)?)).collect()
+    }
+
+    async fn begin(&mut self) -> Result<(), sqlx::Error> {
+        let begin = AssertSqlSafe(self.begin.clone());
+        self.connection.execute(begin).await.map(drop)
+    }
+
+    /// Lists the names of the query's columns, including duplicates. PostgreSQL casts the parameters, but reads no row.
+    async fn list_columns(
+        &mut self,
+        sql: &str,
+        values: &[Option<&str>],
+    ) -> Result<Vec<String>, sqlx::Error> {
+        let sql = format!(
+            "SELECT json_object_keys(to_json(castor_row)) FROM (SELECT castor_empty.* FROM (SELECT) AS castor_one \
+             LEFT JOIN (SELECT * FROM ({sql}\n) AS castor_query LIMIT 0) AS castor_empty ON true) AS castor_row"
+        );
+        let rows = self.run(&sql, values).await?;
+        rows.iter().map(|row| row.try_get(0)).collect()
+    }
+
+    async fn run(&mut self, sql: &str, values: &[Option<&str>]) -> Result<Vec<PgRow>, sqlx::Error> {
+        let mut query = sqlx::query(AssertSqlSafe(sql.to_owned())).persistent(false);
+        for value in values {
+            query = query.bind(*value);
+        }
+        query.fetch_all(&mut self.connection).await
+    }
+}
+
+/// Selects two fields for a column: its value as JSON, and whether its type pads values.
+fn select_as_json(column: &str) -> String {
+    // `jsonb` normalizes a value, but rejects some escapes that `json` can hold. `coalesce` turns a domain into its base type.
+    format!(
+        r"CASE WHEN to_json({column})::text ~* $$\\u(0000|d[89a-f])$$ THEN to_json({column})::text
+               ELSE to_jsonb({column})::text END,
+          pg_typeof(coalesce({column}, NULL)) IN ('bpchar'::regtype, 'bpchar[]'::regtype)"
+    )
+}
+
+fn read_row(row: &PgRow, names: &[String]) -> Result<Attributes, sqlx::Error> {
+    let columns = names.iter().enumerate().map(|(index, name)| {
+        let json: Option<&str> = row.try_get(2 * index)?;
+        let mut values = json.map(read_values).unwrap_or_default();
+        if row.try_get::<bool, _>(2 * index + 1)? {
+            for value in &mut values {
+                value.truncate(value.trim_end_matches(' ').len());
+            }
+        }
+        Ok((name.clone(), values))
+    });
+    columns.collect()
+}
+
+fn read_values(json: &str) -> Vec<String> {
+    match serde_json::from_str::<Vec<&RawValue>>(json) {
+        Ok(array) => array
+            .iter()
+            .filter_map(|item| read_value(item.get()))
+            .collect(),
+        Err(_) => read_value(json).into_iter().collect(),
+    }
+}
+
+fn read_value(json: &str) -> Option<String> {
+    match serde_json::from_str(json) {
+        Ok(Value::Null) => None,
+        Ok(Value::String(text)) => Some(text),
+        // Parsing would round a number.
+        Ok(Value::Number(_)) | Err(_) => Some(json.to_owned()),
+        Ok(other) => Some(other.to_string()),
+    }
+}
