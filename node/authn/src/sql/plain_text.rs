@@ -43,7 +43,9 @@ fn has_scheme(value: &str) -> bool {
     // Django's DES crypt is shorter than a digest.
     value.starts_with("crypt$")
         || has_digest
-            && (value.matches('$').count() >= 2 || value.rsplit([':', '$']).skip(1).any(is_scheme))
+            && (value.starts_with('$')
+                || value.matches('$').count() >= 2
+                || value.rsplit([':', '$']).skip(1).any(is_scheme))
 }
 
 /// Matches the sizes of MD5, SHA-1 and SHA-2, and a digest with its salt as ASP.NET stores it.
