@@ -102,14 +102,8 @@ impl LdapAuthenticator {
         let mut fetched: Vec<String> = attributes.iter().map(|(here, _)| here.clone()).collect();
         fetched.push(settings.user_name.clone());
         let resets = expiry::RESETS.map(|(name, _)| name);
-        let states = [
-            &expiry::ATTRIBUTES[..],
-            &expiry::ENDS,
-            &expiry::LOCKS,
-            &resets,
-        ]
-        .concat();
-        fetched.extend(states.into_iter().map(str::to_owned));
+        let states = [&expiry::ATTRIBUTES[..], &expiry::ENDS, &resets].concat();
+        fetched.extend(states.into_iter().chain(expiry::LOCKS).map(str::to_owned));
         let ids = ids(settings);
         // Such attributes come only if they are asked for by name.
         fetched.extend(ids.iter().cloned());
