@@ -1,6 +1,7 @@
 //! When a password expires, according to the directory: from the answer to a bind, or from the entry. The entry also says when
 //! the account itself ends.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use castor_ldap::Entry;
@@ -8,7 +9,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use super::{Notice, Rejection};
+use super::{Notice, PasswordVersion, Rejection};
 
 /// Attributes with the expiry of a password: FreeIPA's, and the one that Active Directory computes from all its
 /// policies.
@@ -38,8 +39,25 @@ pub(super) const LOCKS: [&str; 4] = [
 /// Active Directory's flag for a lockout.
 const UF_LOCKOUT: u32 = 0x10;
 
+/// Attributes with the time of the last password change: of OpenLDAP, Active Directory, FreeIPA, 389 Directory Server, Samba and
+/// Unix accounts.
+const CHANGE_TIMES: [&str; 6] = [
+    "pwdChangedTime",
+    "pwdLastSet",
+    "krbLastPwdChange",
+    "pwdUpdateTime",
+    "sambaPwdLastSet",
+    "shadowLastChange",
+];
+
 /// Seconds from 1601, the epoch of Active Directory, to 1970.
 const SINCE_1601: i64 = 11_644_473_600;
+
+/// The attributes that this module reads. A directory returns most of them only on request.
+pub(super) fn list_attributes() -> BTreeSet<&'static str> {
+    let resets = RESETS.map(|(name, _)| name);
+    BTreeSet::from_iter([&ATTRIBUTES[..], &ENDS, &LOCKS, &CHANGE_TIMES, &resets].concat())
+}
 
 /// Whether a user with the right password has to change it first. FreeIPA accepts an expired password, so this checks
 /// the entry. Active Directory refuses it by itself, and its entry may be older than the password.
@@ -47,6 +65,11 @@ pub fn must_change(entry: &Entry, notice: Option<Notice>, now: Timestamp) -> boo
     let is_over = |text| free_ipa(text).is_some_and(|end| end <= now);
     // A user with grace sign-ins left is not asked, because each attempt would use one up.
     !matches!(notice, Some(Notice::LastTimes(_))) && entry.text(ATTRIBUTES[0]).is_some_and(is_over)
+}
+
+/// An entry without a change time has a version too, because the first change may add one.
+pub(super) fn password_version(entry: &Entry) -> PasswordVersion {
+    PasswordVersion::of(CHANGE_TIMES.map(|name| entry.text(name).unwrap_or_default()))
 }
 
 /// The notice for a user whose password expires soon.

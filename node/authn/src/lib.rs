@@ -29,6 +29,7 @@ pub mod file;
 mod in_force;
 pub mod ldap;
 pub mod password;
+mod password_version;
 mod pools;
 pub mod spelling;
 pub mod sql;
@@ -55,6 +56,7 @@ pub use castor_ldap::Weakness;
 pub use castor_ldap::state::Notice;
 pub use credential::Credential;
 pub use in_force::{Entries, InForce};
+pub use password_version::PasswordVersion;
 pub use throttle::{Throttle, Throttled};
 pub use verdict::{AccountDetails, Decision, NewPassword, Rejection, Verdict};
 
@@ -354,6 +356,7 @@ impl Chain {
                 handler,
                 notice: details.notice,
                 identity: details.identity,
+                password: details.password,
                 without,
             },
             None => Decision::NotNow("an attribute source does not answer".to_owned()),
@@ -446,6 +449,7 @@ mod tests {
             notice: None,
             without: vec![],
             identity: Identity::Name,
+            password: None,
         };
         let yes = || Verdict::Accepted(person.clone(), AccountDetails::default());
         assert_eq!(decide(vec![unknown(), yes()]).await, accepted);

@@ -22,6 +22,7 @@ use subtle::ConstantTimeEq as _;
 use tokio::sync::oneshot;
 use zeroize::Zeroizing;
 
+use crate::PasswordVersion;
 use castor_util::clock::{self, Rng};
 
 /// Default cost: 19 MiB, 2 passes, 1 lane.
@@ -101,6 +102,11 @@ impl std::fmt::Debug for StoredHash {
 }
 
 impl StoredHash {
+    /// Changes with the hash.
+    pub(crate) fn version(&self) -> PasswordVersion {
+        PasswordVersion::of([&self.hash])
+    }
+
     /// Reads `$argon2id$v=19$m=..,t=..,p=..$salt$hash`.
     ///
     /// # Errors

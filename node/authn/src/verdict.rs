@@ -3,7 +3,7 @@
 use castor_proto::ticket::Principal;
 
 use super::attributes::IncompleteSource;
-use super::{Identity, Notice, Weakness};
+use super::{Identity, Notice, PasswordVersion, Weakness};
 
 /// Why a handler refuses a credential. For the audit record only: the user gets one text for most reasons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +77,8 @@ pub enum Verdict {
 pub struct AccountDetails {
     /// What tells the user from others with this name.
     pub identity: Identity,
+    /// Changes with the password; `None` if the source does not show that.
+    pub password: Option<PasswordVersion>,
     /// A notice about the password.
     pub notice: Option<Notice>,
     /// Whether the password must be changed. Only an admission says so: a sign-in with that password is refused.
@@ -111,6 +113,8 @@ pub enum Decision {
         without: Vec<IncompleteSource>,
         /// The stable id of the account.
         identity: Identity,
+        /// Changes with the password; `None` if the source does not show that.
+        password: Option<PasswordVersion>,
     },
     /// No handler accepts the credential.
     Rejected(Rejection),

@@ -40,7 +40,7 @@ section! {
         /// Timeout for the TLS handshake and for receiving the request headers.
         header_timeout: Period = "5s" in "100ms"..="5m", Restart;
         /// Timeout for receiving the request body and producing the response. When it expires,
-        /// Castor responds with status 503.
+        /// Castor responds with status 503. With a login hook, twice `hook.timeout` is added.
         request_timeout: Period = "10s" in "1s"..="5m", Restart;
         /// How long an idle connection stays open. Set it higher than the reverse proxy's
         /// keep-alive timeout, so that the proxy closes connections before Castor does.

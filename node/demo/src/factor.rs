@@ -152,6 +152,7 @@ mod tests {
             tls: None,
             closing: Arc::new(|| false),
             turns_away: None,
+            extra_time: None,
             metrics: ServerMetrics::register(&prometheus::Registry::new()).unwrap(),
         };
         let running = server::run(listener, Router::new().route("/login", page), options);

@@ -49,7 +49,7 @@ use castor_preflight::Checked;
 use parts::Base;
 use primary_port::{PrimaryPort, PrimaryTask};
 use replica::Replica;
-use routers::{closing, open_audit, turns_away};
+use routers::{closing, hook_time, open_audit, turns_away};
 
 /// Time for peers after the drain. Connections get the same, or what is left of the drain if that is longer.
 const LAST_GRACE: Duration = Duration::from_secs(3);
@@ -170,6 +170,7 @@ impl App {
             tls,
             closing: closing(&routers.health),
             turns_away: Some(turns_away(&routers.health, &shared.live)),
+            extra_time: Some(hook_time(&shared.live)),
             metrics: counts.clone(),
         };
         let (limits, few) = limits(&config.http);
@@ -182,9 +183,8 @@ impl App {
             http: server::run(http, routers.http, for_users),
             ops: server::run(ops, routers.ops, options("ops", few, None)),
             admin: server::run(admin, routers.admin, options("admin", few, None)),
-            help_desk: help_desk.map(|listener| {
-                let options = options("help_desk", few, None);
-                server::run(listener, routers.help_desk, options)
+            help_desk: help_desk.map(|socket| {
+                server::run(socket, routers.help_desk, options("help_desk", few, None))
             }),
             snapshots: shared.snapshots,
             questions: shared.questions,

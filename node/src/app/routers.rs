@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -27,6 +28,7 @@ use castor_sso::factors::Factors;
 use castor_sso::gate::HookMetrics;
 use castor_sso::mail::{self, Mail};
 use castor_sso::sign_in::hand_back::HandBack;
+use castor_sso::sign_in::pending::PendingLogins;
 use castor_sso::sign_in::under_way::UnderWay;
 use castor_sso::sign_in::{self, Sso};
 use castor_util::clock::{self, Clock};
@@ -60,20 +62,16 @@ impl Routers {
         let Shared {
             live,
             handle,
-            audit,
             metrics,
             rng,
-            outbound,
-            tickets,
-            slo,
             ..
         } = shared;
         let registry = metrics.registry();
         let (config, people) = (&checked.loaded.config, &shared.people);
         let throttle = Throttle::new(handle.clone(), live.clone(), &people.handlers, registry)
             .map_err(AppError::metrics)?;
-        let authn = Chain::new(&people.handlers, &people.sources, registry);
-        let authn = authn.map_err(AppError::metrics)?;
+        let authn =
+            Chain::new(&people.handlers, &people.sources, registry).map_err(AppError::metrics)?;
         let factors = factors(checked, shared, &authn, &throttle).map_err(AppError::metrics)?;
         let sso = Sso::new(sign_in::Parts {
             config: live.clone(),
@@ -82,13 +80,15 @@ impl Routers {
             authn,
             upstreams: shared.upstreams.clone(),
             throttle: throttle.clone(),
-            tickets: tickets.clone(),
-            audit: audit.clone(),
+            tickets: shared.tickets.clone(),
+            audit: shared.audit.clone(),
             rng: rng.clone(),
-            outbound: outbound.clone(),
-            slo: slo.clone(),
+            outbound: shared.outbound.clone(),
+            slo: shared.slo.clone(),
             under_way: UnderWay::register(registry).map_err(AppError::metrics)?,
             hand_back: HandBack::register(registry).map_err(AppError::metrics)?,
+            pending: PendingLogins::register(registry, shared.questions.clone(), rng)
+                .map_err(AppError::metrics)?,
             hook_metrics: HookMetrics::register(registry).map_err(AppError::metrics)?,
         });
         let sso = with_protocols(sso.with_factors(factors.clone()), shared);
@@ -246,6 +246,17 @@ fn demo_fill(config: &Config) -> Option<DemoFill> {
 pub fn closing(health: &Health) -> Arc<dyn Fn() -> bool + Send + Sync> {
     let health = health.clone();
     Arc::new(move || health.readiness() == Readiness::Draining)
+}
+
+/// A request can call the login hook twice: for the login, and for the service.
+pub(super) fn hook_time(live: &Live) -> Arc<dyn Fn() -> Duration + Send + Sync> {
+    let live = live.clone();
+    Arc::new(move || {
+        let hook = &live.load().hook;
+        hook.url
+            .as_ref()
+            .map_or(Duration::ZERO, |_| 2 * hook.timeout.0)
+    })
 }
 
 /// Whether a connection is closed before its TLS handshake: that of a reverse proxy is, until the node has started.

@@ -13,7 +13,12 @@ const HOOK: &str = r#"<?php
 if (($_SERVER["HTTP_AUTHORIZATION"] ?? "") != "Bearer a-secret-for-the-hook") exit(http_response_code(401));
 $login = json_decode(file_get_contents("php://input"), true);
 $verdict = ["result" => "allow"];
-switch (parse_url($login["service"]["url"], PHP_URL_QUERY)) {
+switch (parse_url($login["service"]["url"] ?? "", PHP_URL_QUERY)) {
+  case "fail": exit(http_response_code(500));
+  case "slow": usleep(3200000); break;
+  case "return": if ($login["resumed"] || $login["event"] == "service") usleep(1700000);
+    else $verdict = ["result" => "interrupt", "kind" => "redirect", "url" => "https://id.example.edu/"];
+    break;
   case "hang": sleep(30); break;
   case "lie": $verdict["user"] = ["name" => "rector"]; break;
   case "large": $verdict["attributes"] = ["room" => [str_repeat("x", 10 << 20)]]; break;
@@ -33,8 +38,7 @@ fn log_in(demo: &Demo, browser: &mut Person, behaviour: &str) -> Answer {
     )
 }
 
-#[test]
-fn a_bad_hook_lets_nobody_in_and_an_interrupt_outlives_its_node() {
+fn start(settings: &[&str]) -> (Demo, Program, tempfile::TempDir) {
     let (folder, [port]) = (tempfile::tempdir().expect("a folder"), free_ports());
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "a-secret-for-the-hook").expect("written");
@@ -43,21 +47,79 @@ fn a_bad_hook_lets_nobody_in_and_an_interrupt_outlives_its_node() {
     let mut php = Command::new("php");
     php.args(["-S", &format!("127.0.0.1:{port}"), "-t"])
         .arg(folder.path());
-    let _hook = Program::start(&php, folder.path(), port);
-    let mut demo = Demo::start_with(&[
-        "--set",
-        &format!("hook.url=http://127.0.0.1:{port}/"),
-        "--set",
-        &format!("hook.secret_file={}", secret.display()),
-    ]);
-    let (mut early, mut interrupted) = (demo.person(), demo.person());
-    log_in(&demo, &mut early, "allow").ticket();
-    let page = log_in(&demo, &mut interrupted, "redirect");
+    let hook = Program::start(&php, folder.path(), port);
+    let url = format!("hook.url=http://127.0.0.1:{port}/");
+    let secret = format!("hook.secret_file={}", secret.display());
+    let settings = [&[url.as_str(), &secret], settings].concat();
+    let arguments: Vec<&str> = settings
+        .into_iter()
+        .flat_map(|setting| ["--set", setting])
+        .collect();
+    (Demo::start_with(&arguments), hook, folder)
+}
+
+fn interrupt_id(page: &Answer) -> &str {
     let (_, id) = page
         .body
         .split_once("login%3Finterrupt%3D")
         .expect("a link back");
-    let id = id.split('"').next().expect("an id");
+    id.split('"').next().expect("an id")
+}
+
+#[test]
+fn nginx_waits_for_a_slow_hook_and_does_not_repeat_a_failing_one() {
+    let (demo, _hook, _folder) = start(&[
+        "hook.services=*",
+        "hook.timeout=10s",
+        "http.request_timeout=3s",
+        "http.rest=true",
+    ]);
+    let (cluster, front, app) = (&demo.cluster, &demo.cluster.front, &demo.cluster.app);
+    let total = |result| {
+        (0..3)
+            .map(|node| demo.metric_of(node, "castor_hook_verdicts_total", result))
+            .sum::<f64>()
+    };
+    // The demo has tried logins of its own.
+    let before = total("allow");
+    let calls = || [total("allow") - before, total("failed")];
+    let field = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+
+    let mut browser = demo.person();
+    let page = log_in(&demo, &mut browser, "return");
+    browser
+        .get(&format!("{front}/login?interrupt={}", interrupt_id(&page)))
+        .ticket();
+    assert_eq!(calls(), [2.0, 0.0]);
+
+    let credentials = [
+        field("username", &cluster.username),
+        field("password", &cluster.password),
+    ];
+    let created = demo
+        .person()
+        .post(&format!("{front}/v1/tickets"), &credentials);
+    let (_, id) = created.body.split_once("TGT-").expect("a session");
+    let session = format!(
+        "{front}/v1/tickets/TGT-{}",
+        id.split('"').next().expect("an id")
+    );
+    for (behaviour, status) in [("fail", 503), ("slow", 200)] {
+        let answer = demo
+            .person()
+            .post(&session, &[field("service", &format!("{app}?{behaviour}"))]);
+        assert_eq!(answer.status, status, "{answer:?}");
+    }
+    assert_eq!(calls(), [4.0, 1.0]);
+}
+
+#[test]
+fn a_bad_hook_lets_nobody_in_and_an_interrupt_outlives_its_node() {
+    let (mut demo, _hook, _folder) = start(&[]);
+    let (mut early, mut interrupted) = (demo.person(), demo.person());
+    log_in(&demo, &mut early, "allow").ticket();
+    let page = log_in(&demo, &mut interrupted, "redirect");
+    let id = interrupt_id(&page);
 
     // PHP serves one request at a time, so the hanging call comes last.
     for behaviour in ["lie", "large"] {

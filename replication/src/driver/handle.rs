@@ -424,6 +424,20 @@ impl Handle {
             || self.now() + self.longest_life_ms(),
             |ticket| ticket.body.hard_expiry,
         );
+        self.write_tombstone(key, kind, hard_expiry, reason).await
+    }
+
+    /// Marks a key as destroyed until `hard_expiry`, or until a later expiry that it has already. No ticket needs to have the key.
+    ///
+    /// # Errors
+    /// As [`Handle::destroy`].
+    pub async fn write_tombstone(
+        &self,
+        key: TicketKey,
+        kind: TicketKind,
+        hard_expiry: WallMs,
+        reason: DestroyReason,
+    ) -> Result<Destroyed, RequestError> {
         let command = Command::Destroy {
             key,
             kind,

@@ -94,6 +94,7 @@ impl Node {
             tls: None,
             closing: closing(&routers.health),
             turns_away: None,
+            extra_time: None,
             metrics: ServerMetrics::register(&registry)?,
         };
         Ok(Self {

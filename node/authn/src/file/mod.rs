@@ -74,6 +74,7 @@ impl User {
         let identity = self.identity.clone();
         let known = AccountDetails {
             identity,
+            password: Some(self.hash.version()),
             ..AccountDetails::default()
         };
         Verdict::Accepted(self.principal.clone(), known)

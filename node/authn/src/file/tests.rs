@@ -416,3 +416,21 @@ async fn users_behind_a_truncation_can_still_log_in() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_password_version_changes_with_the_hash() {
+    let mut versions = Vec::new();
+    for password in ["old", "old", "new"] {
+        let hashed = hash(password, CHEAP, &Rng::seeded(3)).unwrap();
+        let (_dir, users) = authenticator(&format!(
+            "[[user]]\nname = \"ada\"\npassword = \"{hashed}\"\n"
+        ));
+        let verdict = ask(&users, "ada", password).await;
+        assert_eq!(verdict, users.admit("ada").await);
+        let Verdict::Accepted(_, details) = verdict else {
+            panic!("refused")
+        };
+        versions.push(details.password);
+    }
+    assert!(versions[0] == versions[1] && versions[1] != versions[2]);
+}

@@ -101,9 +101,7 @@ impl LdapAuthenticator {
         let named_by = named_by.into_iter().map(str::to_owned).collect();
         let mut fetched: Vec<String> = attributes.iter().map(|(here, _)| here.clone()).collect();
         fetched.push(settings.user_name.clone());
-        let resets = expiry::RESETS.map(|(name, _)| name);
-        let states = [&expiry::ATTRIBUTES[..], &expiry::ENDS, &resets].concat();
-        fetched.extend(states.into_iter().chain(expiry::LOCKS).map(str::to_owned));
+        fetched.extend(expiry::list_attributes().into_iter().map(str::to_owned));
         let ids = ids(settings);
         // Such attributes come only if they are asked for by name.
         fetched.extend(ids.iter().cloned());
@@ -348,6 +346,7 @@ impl LdapAuthenticator {
                     principal,
                     AccountDetails {
                         identity,
+                        password: Some(expiry::password_version(&person.entry)),
                         notice,
                         ..AccountDetails::default()
                     },
@@ -548,6 +547,7 @@ impl Authenticator for LdapAuthenticator {
                     let identity = self.identity(&person.entry);
                     let known = AccountDetails {
                         identity,
+                        password: Some(expiry::password_version(&person.entry)),
                         notice: expiry::notice_without_bind(&person.entry, self.warn_before, now),
                         must_change: expiry::is_reset(&person.entry, now),
                         password_problem: expiry::find_password_problem(&person.entry, now),

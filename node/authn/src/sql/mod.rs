@@ -462,6 +462,7 @@ fn accept(
     password_problem: Option<Rejection>,
 ) -> Verdict {
     let details = AccountDetails {
+        password: Some(crate::PasswordVersion::of([&account.hash])),
         identity: account.identity,
         password_problem,
         ..AccountDetails::default()

@@ -11,7 +11,7 @@
 //! | [`Tickets::proxy_granting_ticket`] | every peer's acknowledgement, 1 s |
 //! | [`Tickets::proxy_session`] | the same as [`Tickets::session`] |
 //! | [`Tickets::proxy_ticket`] | a majority of the ticket's view |
-//! | [`Tickets::end_session`], [`Tickets::end_one_too_many`] | every peer's acknowledgement, 1 s |
+//! | [`Tickets::end_session`], [`Tickets::end_one_too_many`], [`Replica::advance_marker`] | every peer's acknowledgement, 1 s |
 //! | [`Replica::keep`], [`Replica::take_state`] | a majority of the ticket's view, 2 s |
 //! | [`Replica::use_once`], [`Replica::use_value_once`] | a majority of the voters, 2 s |
 //! | [`Tickets::begin_grant`], [`Tickets::go_offline`], [`Tickets::end_grant`] | every peer's acknowledgement, 1 s |
@@ -27,6 +27,7 @@ mod grant;
 mod issue;
 mod limit;
 mod logout;
+mod marker;
 mod once;
 pub mod policy;
 mod proxy;
@@ -51,6 +52,7 @@ pub use device::{DeviceAnswer, StoredDeviceRequest};
 pub use grant::{Grant, NextToken, OFFLINE_ACCESS, Offline};
 pub use limit::{LimitMetrics, Look};
 pub use logout::{Untold, Visited, began_in, keep_begin};
+pub use marker::{MARKER_LIFE_MS, Marker};
 pub use once::{UsedOnce, VALUE_LIFE_MAX_MS};
 pub use policy::{PerUser, Policy};
 pub use proxy::{ProxyGranting, ProxySession};

@@ -170,6 +170,7 @@ pub(super) fn serve(ports: [u16; 4], setup: &Setup) -> anyhow::Result<Vec<Runnin
             tls: None,
             closing: Arc::new(|| false),
             turns_away: None,
+            extra_time: None,
             metrics: metrics.clone(),
         };
         let router = router.merge(looks(identity));

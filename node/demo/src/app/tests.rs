@@ -33,6 +33,7 @@ fn options(tls: Option<TlsAcceptor>) -> Options {
         tls,
         closing: Arc::new(|| false),
         turns_away: None,
+        extra_time: None,
         metrics: ServerMetrics::register(&prometheus::Registry::new()).unwrap(),
     }
 }

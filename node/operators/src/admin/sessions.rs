@@ -22,9 +22,10 @@ use super::find;
 use super::find::handle_of;
 use super::{Admin, Hindrance};
 use castor_authn::spelling::{self, composed};
-use castor_cluster::tickets::Offline;
+use castor_cluster::tickets::{Offline, TicketError, Tickets};
 use castor_ops::audit::{self, Action};
 use castor_services::authentication::Authentication;
+use castor_sso::gate::Revocation;
 use castor_sso::slo::{By, Reason, SessionEnd};
 
 /// Sessions in one answer: the default, then the maximum.
@@ -82,6 +83,26 @@ impl Filter {
             && self.service.is_none()
             && self.address.is_none()
             && self.older_than.is_none()
+    }
+
+    /// The pending logins that end with these sessions: those of every user who loses all sessions, or all but the current one.
+    fn revocations(&self) -> Vec<Revocation> {
+        // A login of a name's previous owner fails at the account check, and must not end that of the new owner.
+        let is_partial = self.accounts.is_some()
+            || self.handle.is_some()
+            || self.service.is_some()
+            || self.address.is_some()
+            || self.older_than.is_some_and(|age| age > 0)
+            || self.without_key
+            || self.by_day_pass;
+        match (self.user.as_ref().or(self.folded.as_ref()), &self.users) {
+            _ if is_partial => Vec::new(),
+            // The name is that of the session that stays.
+            (Some(user), _) if self.except.is_some() => vec![Revocation::of_user(user)],
+            (Some(typed), _) => vec![Revocation::of_typed_name(typed)],
+            (None, Some(users)) => users.iter().map(|user| Revocation::of_user(user)).collect(),
+            (None, None) => vec![Revocation::of_all()],
+        }
     }
 
     fn limit(&self) -> usize {
@@ -288,7 +309,7 @@ impl Admin {
     }
 
     /// Ends every session that the filter finds, up to its limit, and sends the logout requests. Goes on to the end
-    /// after the client has disconnected.
+    /// after the client has disconnected. If the filter selects all sessions of a user, the user's pending logins end too.
     pub async fn end_sessions(&self, actor: &Actor, filter: &Filter) -> Result<Ended, Hindrance> {
         let Ok(place) = Arc::clone(&self.endings).try_acquire_owned() else {
             return Err(Hindrance::Ending);
@@ -296,12 +317,32 @@ impl Admin {
         let (admin, actor, filter) = (self.clone(), actor.clone(), filter.clone());
         let work = async move {
             let _place = place;
+            let revoked = revoke_logins(&admin, &filter).await;
             let found = admin.find_sessions(&filter, Pick::Any).await?;
-            Ok(end_all(&admin, &actor, found).await)
+            let mut ended = end_all(&admin, &actor, found).await;
+            ended.failure = ended
+                .failure
+                .or(revoked.err().map(|error| error.to_string()));
+            Ok(ended)
         };
         let ended = tokio::spawn(work).await;
         ended.unwrap_or_else(|error| Err(Hindrance::Failed(error.to_string())))
     }
+}
+
+async fn revoke_logins(admin: &Admin, filter: &Filter) -> Result<(), TicketError> {
+    let tickets = Tickets::new(admin.handle.clone(), admin.config.clone());
+    for batch in filter.revocations().chunks(END_AT_ONCE) {
+        let mut writes = JoinSet::new();
+        for &revocation in batch {
+            let tickets = tickets.clone();
+            writes.spawn(async move { revocation.publish(&tickets).await });
+        }
+        for written in writes.join_all().await {
+            written?;
+        }
+    }
+    Ok(())
 }
 
 /// Searches these sessions; all of them without `keys`.

@@ -521,7 +521,7 @@ impl Audit {
             action: event.action,
             json: line::json(event, refused.as_deref(), &inner.fixed, when),
             when,
-            refused,
+            refused: refused.filter(|refused| !refused.why.is_pending),
         };
         if inner.queue.load().try_send(message).is_err() {
             inner.dropped.inc();

@@ -202,8 +202,8 @@ reasons! {
         "The login hook has denied access. Those who run the hook know the reason, and the \
          user has seen its text.",
     HookInterrupt = "hook_interrupt":
-        "The login hook has shown a message, terms or another page, and the login waits for the \
-         user. A client without a browser is refused; the user should log in with a browser first.",
+        "The login hook wants to show a message, terms or another page, which needs a browser. \
+         The user should open the service in a browser first.",
     HookFailed = "hook_failed":
         "The login hook did not respond in time, or its response was invalid. An administrator \
          should check the endpoint in `hook.url`. The details have the cause.",
@@ -334,6 +334,8 @@ pub struct Why {
     pub age_ms: Option<u64>,
     /// Why a SAML application got each attribute, or did not. With these, the request as a whole was served.
     pub decisions: Vec<Decision>,
+    /// The user can still continue, so the event is logged but not listed as a refusal.
+    pub is_pending: bool,
 }
 
 impl Why {
@@ -348,6 +350,7 @@ impl Why {
             ticket: None,
             age_ms: None,
             decisions: Vec::new(),
+            is_pending: false,
         }
     }
 

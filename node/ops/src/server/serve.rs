@@ -81,6 +81,8 @@ pub struct Options {
     pub closing: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Whether a connection from this address is closed before the TLS handshake.
     pub turns_away: Option<Arc<dyn Fn(IpAddr) -> bool + Send + Sync>>,
+    /// Time that a request gets beyond [`Limits::request`], by settings that can be reloaded.
+    pub extra_time: Option<Arc<dyn Fn() -> Duration + Send + Sync>>,
     /// Metrics.
     pub metrics: ServerMetrics,
 }
@@ -347,8 +349,13 @@ async fn answer(
     request.extensions_mut().insert(peer);
     request.extensions_mut().insert(time_up.clone());
     let answered = {
-        let work = std::pin::pin!(router.call(request));
-        let answered = tokio::time::timeout(options.limits.request, work).await;
+        let mut work = std::pin::pin!(router.call(request));
+        let mut answered = tokio::time::timeout(options.limits.request, &mut work).await;
+        if answered.is_err()
+            && let Some(extra_time) = &options.extra_time
+        {
+            answered = tokio::time::timeout(extra_time(), work).await;
+        }
         answered.inspect_err(|_| time_up.set())
     };
     let mut response = match answered {

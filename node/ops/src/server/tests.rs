@@ -73,6 +73,7 @@ fn serve_on(listen: &Listen, limits: Limits, tls: Option<tls::TlsAcceptor>) -> S
         tls,
         closing: Arc::new(move || is_closing.load(Ordering::SeqCst)),
         turns_away: None,
+        extra_time: None,
         metrics: metrics.clone(),
     };
     Server {

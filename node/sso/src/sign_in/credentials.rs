@@ -3,7 +3,8 @@
 use castor_proto::ticket::Principal;
 use zeroize::Zeroizing;
 
-use super::gate;
+use super::gate::{self, LoginStart};
+use super::hand_back::Dependency;
 use super::request::RequestContext;
 use castor_authn::attributes::IncompleteSource;
 use castor_authn::credential::{CredentialError, PASSWORD_MAX};
@@ -24,6 +25,7 @@ pub(crate) enum CredentialResult {
         handler: &'static str,
         /// A notice about the person's password.
         notice: Option<Notice>,
+        start: LoginStart,
     },
     /// No handler accepts the credentials, or they are malformed.
     Rejected,
@@ -50,15 +52,16 @@ impl RequestContext<'_> {
         password: &str,
         at: Option<&str>,
     ) -> CredentialResult {
+        if self.has_failed(Dependency::Password) || self.has_failed(Dependency::Hook) {
+            return CredentialResult::NotNow;
+        }
+        let began = self.sso.tickets.now();
         let typed = Credential::typed(username, password, &self.sso.config.load().authn);
         let credential = match typed {
             Ok(credential) => credential,
             Err(CredentialError::Missing) => return CredentialResult::Missing,
             Err(CredentialError::TooLong | CredentialError::Malformed) => {
-                self.audit(Action::AuthenticationEventTriggered, None, "password");
-                let what = "malformed user name or password";
-                let why = Why::new(Reason::MalformedCredentials, at);
-                self.audit_refusal(Action::AuthenticationFailed, None, what, why);
+                self.record_malformed(at);
                 return CredentialResult::Rejected;
             }
         };
@@ -75,7 +78,9 @@ impl RequestContext<'_> {
                 notice,
                 without,
                 identity,
+                password,
             } => {
+                let start = LoginStart::new(&self.sso.replica, &principal.id, began, password);
                 self.sso.throttle.learn(username);
                 attempt.accepted().await;
                 let principal = self.accept_account(principal, identity, handler, without);
@@ -83,6 +88,7 @@ impl RequestContext<'_> {
                     principal,
                     handler,
                     notice,
+                    start,
                 }
             }
             Decision::Rejected(rejection) => {
@@ -147,7 +153,15 @@ impl RequestContext<'_> {
         principal
     }
 
+    fn record_malformed(&self, at: Option<&str>) {
+        self.audit(Action::AuthenticationEventTriggered, None, "password");
+        let what = "malformed user name or password";
+        let why = Why::new(Reason::MalformedCredentials, at);
+        self.audit_refusal(Action::AuthenticationFailed, None, what, why);
+    }
+
     async fn record_not_now(&self, username: &str, at: Option<&str>, cause: &str) {
+        self.record_failure(Dependency::Password).await;
         let why = Why::new(Reason::NotNow, at).saying(cause);
         let who = self.sso.throttle.shown(username).await;
         self.audit_refusal(

@@ -2,17 +2,50 @@
 //!
 //! The proxy names the status in the header `Castor-Hand-Back`, and leaves the header out in its last attempt. A client
 //! that sends it past a proxy only gets a worse answer for itself.
+//!
+//! A failure of the hook or of a password source is not handed back, because all nodes share them. If a proxy repeats the request
+//! anyway, a node does not repeat the call.
+//!
+//! With `Castor-Defer`, the proxy says that its timeout is too short for the hook, and that it repeats the request with a longer
+//! one after status 425.
 
-use axum::response::Response;
+use std::time::Duration;
+
+use axum::response::{IntoResponse as _, Response};
 use http::{HeaderMap, StatusCode};
+use moka::future::Cache;
+use moka::policy::EvictionPolicy;
 use prometheus::{IntCounter, Registry};
 
 use castor_cluster::tickets::{Retry, TicketError};
 use castor_proto::ticket::{TicketId, Tst};
+use castor_util::boxed;
 
 use super::request::RequestContext;
 
 const HEADER: &str = "castor-hand-back";
+const DEFER_HEADER: &str = "castor-defer";
+/// How long a node remembers what happened to a request, and for how many.
+const NOTE_LIFE: Duration = Duration::from_secs(30);
+const NOTES_MAX: u64 = 10_000;
+
+/// An external system that a request needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Dependency {
+    /// The login hook.
+    Hook,
+    /// A source that checks a password.
+    Password,
+    /// A source that looks up an account. Another node may reach it, and asking is harmless.
+    Account,
+}
+
+/// What happened to a request on this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Note {
+    Failed(Dependency),
+    Deferred,
+}
 
 /// The status with which a request may be handed back.
 pub(super) fn status_of(headers: &HeaderMap) -> Option<StatusCode> {
@@ -46,11 +79,54 @@ impl RequestContext<'_> {
             taken => taken,
         }
     }
+
+    /// Whether a dependency has failed for this request on this node, perhaps in an earlier attempt of the proxy.
+    pub(super) fn has_failed(&self, dependency: Dependency) -> bool {
+        self.sso
+            .hand_back
+            .has_note(&self.client.request_id, Note::Failed(dependency))
+    }
+
+    /// Keeps this node from calling a dependency again for this request.
+    pub(super) async fn record_failure(&self, dependency: Dependency) {
+        self.add_note(Note::Failed(dependency)).await;
+    }
+
+    /// Asks the proxy for a longer timeout if the hook needs one. If this returns true, answer 503 and change nothing.
+    pub(super) async fn defer_for_hook(&self) -> bool {
+        let defers = self.headers.contains_key(DEFER_HEADER)
+            && self.retry() == Retry::ByProxy
+            && self.sso.config.load().hook.url.is_some();
+        if defers {
+            self.add_note(Note::Deferred).await;
+        }
+        defers
+    }
+
+    /// Whether the proxy will repeat this request with a longer timeout, so that it is not refused yet.
+    pub(super) fn is_deferred(&self) -> bool {
+        self.sso
+            .hand_back
+            .has_note(&self.client.request_id, Note::Deferred)
+    }
+
+    #[boxed]
+    async fn add_note(&self, note: Note) {
+        self.sso
+            .hand_back
+            .notes
+            .insert((self.client.request_id.clone(), note), ())
+            .await;
+    }
 }
 
-/// Counts the requests that were handed back.
+/// Decides which requests are handed back, and counts them.
 #[derive(Debug)]
-pub struct HandBack(IntCounter);
+pub struct HandBack {
+    counter: IntCounter,
+    /// By request id.
+    notes: Cache<(String, Note), ()>,
+}
 
 impl HandBack {
     /// Registers the counter.
@@ -63,16 +139,37 @@ impl HandBack {
             "Requests handed back to the reverse proxy.",
         )?;
         registry.register(Box::new(counter.clone()))?;
-        Ok(Self(counter))
+        let notes = Cache::builder()
+            .eviction_policy(EvictionPolicy::lru())
+            .max_capacity(NOTES_MAX)
+            .time_to_live(NOTE_LIFE)
+            .build();
+        Ok(Self { counter, notes })
     }
 
-    /// Gives a 503 the status that the proxy has asked for.
-    pub(super) fn apply(&self, wanted: Option<StatusCode>, response: &mut Response) {
-        if let Some(wanted) = wanted
-            && response.status() == StatusCode::SERVICE_UNAVAILABLE
+    /// Gives a 503 the status that the proxy has asked for, unless another node would do no better.
+    #[boxed]
+    pub(super) async fn apply(
+        &self,
+        wanted: StatusCode,
+        request_id: &str,
+        response: &mut Response,
+    ) {
+        let has_failed = |dependency| self.has_note(request_id, Note::Failed(dependency));
+        if self
+            .notes
+            .remove(&(request_id.to_owned(), Note::Deferred))
+            .await
+            .is_some()
         {
+            *response = StatusCode::TOO_EARLY.into_response();
+        } else if !has_failed(Dependency::Hook) && !has_failed(Dependency::Password) {
             *response.status_mut() = wanted;
-            self.0.inc();
+            self.counter.inc();
         }
+    }
+
+    fn has_note(&self, request_id: &str, note: Note) -> bool {
+        self.notes.contains_key(&(request_id.to_owned(), note))
     }
 }

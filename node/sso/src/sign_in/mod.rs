@@ -7,6 +7,7 @@
 //! | `target` | what a protocol adds: finding the application, and the way there |
 //! | `credentials` | checks credentials |
 //! | [`gate`] | creates sessions, and decides what they open |
+//! | [`pending`] | stores logins that wait at a page |
 //! | `logout` | ends a session |
 //! | `refused_factor` | says why a second factor was refused |
 //! | `factor_mail` | tells people by mail what a request has done to their second factors |
@@ -24,6 +25,7 @@ pub mod hand_back;
 pub mod institution;
 pub mod login;
 pub mod logout;
+pub mod pending;
 mod refused_factor;
 pub mod request;
 pub mod sites;
@@ -107,6 +109,7 @@ pub struct Sso {
     patient: Semaphore,
     under_way: UnderWay,
     hand_back: HandBack,
+    pending: pending::PendingLogins,
     hook_metrics: gate::HookMetrics,
 }
 
@@ -139,6 +142,8 @@ pub struct Parts {
     pub under_way: UnderWay,
     /// Counts requests that are handed back to the reverse proxy.
     pub hand_back: HandBack,
+    /// Stores pending logins.
+    pub pending: pending::PendingLogins,
     /// Counts the verdicts of the login hook.
     pub hook_metrics: gate::HookMetrics,
 }
@@ -167,6 +172,7 @@ impl Sso {
             patient: Semaphore::new(PATIENT),
             under_way: parts.under_way,
             hand_back: parts.hand_back,
+            pending: parts.pending,
             hook_metrics: parts.hook_metrics,
         }
     }

@@ -161,6 +161,14 @@ pub async fn identify<F: Future<Output = Response> + Send + 'static>(
             status: None,
         };
         let hand_back = hand_back::status_of(request.headers());
+        // Only this function reads the proxy's copy of the id, so taking it saves an allocation.
+        let proxy_id = client.client.request_id.take();
+        let hand_back = hand_back.map(|status| {
+            (
+                status,
+                proxy_id.unwrap_or_else(|| client.request_id.clone()),
+            )
+        });
         let method = request.method();
         let mut serves = sso.serves() || answers_unready(sso, method, endpoint);
         if !serves && is_form(sso, method, endpoint) {
@@ -183,7 +191,11 @@ pub async fn identify<F: Future<Output = Response> + Send + 'static>(
             };
             context.error(ErrorKind::Unready)
         };
-        sso.hand_back.apply(hand_back, &mut response);
+        if response.status() == StatusCode::SERVICE_UNAVAILABLE
+            && let Some((status, id)) = &hand_back
+        {
+            sso.hand_back.apply(*status, id, &mut response).await;
+        }
         finish.status = Some(response.status());
         response
     };
@@ -523,6 +535,9 @@ impl RequestContext<'_> {
         what: impl Into<String>,
         why: Why,
     ) {
+        if self.is_deferred() {
+            return;
+        }
         self.refer();
         let event = self.event(action, who, what.into());
         self.sso.audit.record_refusal(&event, why);

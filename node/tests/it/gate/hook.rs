@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use castor_config::Period;
-use castor_ops::outbound::Trust;
 use castor_sso::factors::Record;
 use castor_sso::gate::{HOOK_KNOWN_AS, KNOWN_AS};
 use serde_json::{Value, json};
 
 use super::logins::Entry;
-use super::outputs::Outcome;
 use super::table::{Login, Output, Rule};
 use super::world::{PROXY, Service, World};
 use crate::factors::{CASUSER, answer_login, give_app};
@@ -42,7 +40,7 @@ const WIKI: &str = r#"{"@class": "org.apereo.cas.services.CasRegisteredService",
       "usernameAttribute": "alias"}}"#;
 const AT_LIBRARY: &str = "/cas/login?service=https://library.example.edu/";
 
-async fn start(size: usize, more: &[(&'static str, &'static str)]) -> (Cluster, Hook) {
+pub(super) async fn start(size: usize, more: &[(&'static str, &'static str)]) -> (Cluster, Hook) {
     let hook = Hook::start().await;
     let options = Options {
         set: [
@@ -66,12 +64,12 @@ async fn start(size: usize, more: &[(&'static str, &'static str)]) -> (Cluster, 
     (cluster, hook)
 }
 
-fn allow() -> Value {
+pub(super) fn allow() -> Value {
     json!({ "result": "allow" })
 }
 
 /// Interrupts at this event until the user returns.
-fn interrupt_at(hook: &Hook, event: &'static str, page: Value) {
+pub(super) fn interrupt_at(hook: &Hook, event: &'static str, page: Value) {
     hook.follows(move |request| {
         let is_due = request["event"] == event && request["resumed"].is_null();
         Some(if is_due { page.clone() } else { allow() })
@@ -349,40 +347,8 @@ async fn a_denial_has_a_text_and_a_session_that_missed_the_hook_opens_nothing() 
 }
 
 #[tokio::test]
-async fn a_hook_holds_for_every_login_method_and_output() {
-    let hook = Hook::start().await;
-    let options = Options {
-        set: [hook.settings(), vec![("hook.attributes", "room")]].concat(),
-        ..Options::default()
-    };
-    let (world, cas) = (
-        World::start_with(options).await,
-        tempfile::NamedTempFile::new().unwrap(),
-    );
-    std::fs::write(
-        cas.path(),
-        world.duo.ca() + &world.callback.ca() + &hook.ca(),
-    )
-    .unwrap();
-    for node in world.nodes() {
-        node.sso
-            .outbound
-            .set_trust(Trust::load(Some(cas.path())).unwrap());
-    }
-    for login in Login::ALL.iter().copied() {
-        hook.answers(allow());
-        let mut user = world.enrol("user", login, &Entry::operator()).await;
-        hook.answers(json!({ "result": "deny" }));
-        let calls = hook.requests().len();
-        world.begin_login(&mut user).await;
-        world.finish_login(&mut user).await;
-        for output in Rule::AccountCheck.outputs(login) {
-            let outcome = world.try_output(&mut user, output, Service::Open).await;
-            assert_eq!(outcome, Outcome::Denied, "{login:?} to {output:?}");
-        }
-        assert!(hook.requests().len() > calls, "{login:?}");
-    }
-
+async fn a_hook_can_deny_each_output_after_the_login() {
+    let (world, hook) = World::start_with_hook().await;
     // The login is allowed, and each service is denied.
     hook.follows(|request| {
         let is_allowed = request["event"] == "login" || request["service"]["url"] == PROXY;

@@ -66,7 +66,7 @@ pub(super) struct User {
     pub(super) phone: Option<Phone>,
     key: Option<Key>,
     bypass_code: String,
-    /// The page that follows the password.
+    /// The latest page of the login.
     pub(super) page: Option<Answer>,
 }
 
@@ -183,7 +183,8 @@ impl World {
                     ("password", PASSWORD),
                     ("rememberMe", "true"),
                 ];
-                answer_login(&mut user.browser, node, (&path, &form), &fields).await;
+                user.page =
+                    Some(answer_login(&mut user.browser, node, (&path, &form), &fields).await);
             }
             Login::Totp => {
                 let code = user.phone.as_mut().unwrap().code();
@@ -203,10 +204,13 @@ impl World {
             }
             Login::Duo => {
                 let back = self.duo.allow(user.page.as_ref().unwrap());
-                user.browser.get(&node.router, &back).await;
+                user.page = Some(user.browser.get(&node.router, &back).await);
             }
             Login::Passkey => {
-                passkeys::sign_in(&mut user.browser, node, &path, user.key.as_ref().unwrap()).await;
+                user.page = Some(
+                    passkeys::sign_in(&mut user.browser, node, &path, user.key.as_ref().unwrap())
+                        .await,
+                );
             }
             Login::Oidc => {
                 let claims = json!({ "upn": format!("{}@example.edu", user.name), "acr": "gold" });
@@ -221,7 +225,7 @@ impl World {
                 let away = self.stage.leave(&mut user.browser, "saml", &path).await;
                 let response =
                     saml::response("a.edu", Some(&away), &format!("{}@a.edu", user.name));
-                saml::post(&self.stage, 1, &mut user.browser, &response).await;
+                user.page = Some(saml::post(&self.stage, 1, &mut user.browser, &response).await);
             }
             Login::Cas => self.log_in_at_cas(user).await,
             Login::GitHub => self.log_in_at_github(user).await,
@@ -267,10 +271,15 @@ impl World {
     }
 
     pub(super) async fn send_factor(&self, user: &mut User, fields: &[(&str, &str)]) {
+        self.send_form(user, "factor", fields).await;
+    }
+
+    /// Answers the page at which the login waits.
+    pub(super) async fn send_form(&self, user: &mut User, event: &str, fields: &[(&str, &str)]) {
         let (path, page) = (user.login_page(), user.page.take().unwrap());
         let usual = [
             ("attempt", hidden(&page, "<form", "attempt")),
-            ("_eventId", "factor"),
+            ("_eventId", event),
         ];
         let fields = [&usual, fields].concat();
         user.page =
@@ -291,7 +300,7 @@ impl World {
             .unwrap()
             .replace("https://sso.example.edu", "");
         let back = format!("{back}&ticket=ST-1-{}", user.name);
-        user.browser.get(&self.node().router, &back).await;
+        user.page = Some(user.browser.get(&self.node().router, &back).await);
     }
 
     async fn log_in_at_github(&self, user: &mut User) {
@@ -313,7 +322,7 @@ impl World {
             "/cas/login?client_name=github&code=c&state={}",
             parameter(&away, "state").unwrap()
         );
-        user.browser.get(&self.node().router, &back).await;
+        user.page = Some(user.browser.get(&self.node().router, &back).await);
     }
 
     async fn log_in_by_header(&self, user: &mut User) {
@@ -326,6 +335,6 @@ impl World {
             "/cas/login/krb?state={}",
             parameter(&away, "state").unwrap()
         );
-        user.browser.get(&self.node().router, &back).await;
+        user.page = Some(user.browser.get(&self.node().router, &back).await);
     }
 }

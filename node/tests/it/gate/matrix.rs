@@ -6,8 +6,10 @@ use castor_config::types::Period;
 use castor_sso::factors::day_pass::DAY_MS;
 use serde_json::json;
 
+use super::hook::{allow, interrupt_at};
 use super::logins::{Entry, User};
 use super::outputs::{Held, Outcome};
+use super::pending::{assert_login_form, terms};
 use super::table::{Kind, Login, Output, Rule};
 use super::world::{Service, World, merge, proxy_service};
 use crate::factors::{give_app, with_password};
@@ -387,6 +389,48 @@ async fn rule_12_grants_consents_revocations_and_refusals_are_audited() {
                 holds &= world.count_events("\"action\"") >= before + 2;
             }
             cells.record(login, output, holds, &outcome);
+        }
+    }
+    cells.finish();
+}
+
+#[tokio::test]
+async fn rule_13_a_login_that_the_hook_denies_gets_nothing() {
+    let ((world, hook), mut cells) = (World::start_with_hook().await, Cells::of(Rule::Hook));
+    for login in cells.logins() {
+        hook.answers(allow());
+        let mut user = world.enrol("user", login, &Entry::operator()).await;
+        hook.answers(json!({ "result": "deny" }));
+        let calls = hook.requests().len();
+        world.begin_login(&mut user).await;
+        world.finish_login(&mut user).await;
+        for output in cells.rule.outputs(login) {
+            let outcome = world.try_output(&mut user, output, Service::Open).await;
+            cells.record(login, output, outcome == Outcome::Denied, &outcome);
+        }
+        assert!(hook.requests().len() > calls, "{login:?}");
+    }
+    cells.finish();
+}
+
+#[tokio::test]
+async fn rule_14_a_pending_login_ends_with_the_sessions_of_its_user() {
+    let ((world, hook), mut cells) = (
+        World::start_with_hook().await,
+        Cells::of(Rule::PendingLogin),
+    );
+    for login in cells.logins() {
+        hook.answers(allow());
+        let mut user = world.enrol("user", login, &Entry::operator()).await;
+        interrupt_at(&hook, "login", terms());
+        world.begin_login(&mut user).await;
+        world.finish_login(&mut user).await;
+        world.end_sessions(&format!("user={}", user.name)).await;
+        world.send_form(&mut user, "interrupt", &[]).await;
+        assert_login_form(&user);
+        for output in cells.rule.outputs(login) {
+            let outcome = world.try_output(&mut user, output, Service::Open).await;
+            cells.record(login, output, outcome == Outcome::Denied, &outcome);
         }
     }
     cells.finish();

@@ -8,5 +8,6 @@ mod hook;
 mod logins;
 mod matrix;
 mod outputs;
+mod pending;
 mod table;
 mod world;

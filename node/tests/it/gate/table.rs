@@ -69,6 +69,8 @@ axis!(Rule {
     PasswordAlone = "10",
     UnverifiedMail = "11",
     Audit = "12",
+    Hook = "13",
+    PendingLogin = "14",
 });
 
 /// Why a cell does not apply; `None` if it does.
@@ -162,7 +164,9 @@ impl Rule {
             | Self::UnknownAttributes
             | Self::Origin
             | Self::Generation
+            | Self::Hook
             | Self::Audit => None,
+            Self::PendingLogin => (client != Client::Browser).then_some("the login has no pages"),
             Self::StableId | Self::Outage => once,
             Self::FactorAge => (mfa == Mfa::None).then_some("no second factor"),
             Self::Reauthentication => {
@@ -183,7 +187,11 @@ impl Rule {
         let kind = output.kind();
         let no_user = (kind == ClientToken).then_some("no user");
         match self {
-            Self::AccountCheck | Self::StableId | Self::Outage => no_user,
+            Self::AccountCheck
+            | Self::StableId
+            | Self::Outage
+            | Self::Hook
+            | Self::PendingLogin => no_user,
             Self::Reauthentication => {
                 no_user.or((kind == Code).then_some("an unredeemed code ends with its session"))
             }

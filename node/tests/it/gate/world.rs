@@ -14,6 +14,8 @@ use crate::saml::application::{metadata, now, stored_key};
 use crate::upstream::stage::{ACCOUNTS, Stage, definition, oidc};
 use crate::util::cluster::until;
 use crate::util::duo::Duo;
+use crate::util::hook::Hook;
+use crate::util::operators::Who;
 use crate::util::slapd::Slapd;
 use crate::util::{Callback, Node, Options};
 
@@ -204,6 +206,38 @@ impl World {
             world.put(definition).await;
         }
         world
+    }
+
+    /// The same with a login hook, which may add the attribute `room`.
+    pub(super) async fn start_with_hook() -> (Self, Hook) {
+        let hook = Hook::start().await;
+        let options = Options {
+            set: [hook.settings(), vec![("hook.attributes", "room")]].concat(),
+            ..Options::default()
+        };
+        let world = Self::start_with(options).await;
+        let cas = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(
+            cas.path(),
+            world.duo.ca() + &world.callback.ca() + &hook.ca(),
+        )
+        .unwrap();
+        for node in world.nodes() {
+            node.sso
+                .outbound
+                .set_trust(Trust::load(Some(cas.path())).unwrap());
+        }
+        (world, hook)
+    }
+
+    /// Ends sessions as `castor sessions end` does.
+    pub(super) async fn end_sessions(&self, filter: &str) {
+        let (status, text) = self
+            .node()
+            .operators
+            .ask_at(Who::Socket, "POST", "/admin/v1/sessions/end", filter)
+            .await;
+        assert_eq!(status, 200, "{text}");
     }
 
     async fn store_keys(&self) {

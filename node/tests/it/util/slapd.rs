@@ -59,12 +59,12 @@ impl Slapd {
         let folder = tempfile::tempdir().unwrap();
         let place = folder.path().display();
         std::fs::create_dir(folder.path().join("data")).unwrap();
-        let schemas = ["core", "cosine", "inetorgperson"];
+        let schemas = ["core", "cosine", "inetorgperson", "nis"];
         let schemas = schemas.map(|name| format!("include /etc/ldap/schema/{name}.schema\n"));
         let config = format!(
             "{}modulepath /usr/lib/ldap\nmoduleload back_mdb\npidfile \"{place}/pid\"\n\
              database mdb\nsuffix \"{SUFFIX}\"\ndirectory \"{place}/data\"\ndbnosync\n\
-             rootdn \"{ADMIN}\"\nrootpw {SECRET}\n",
+             rootdn \"{ADMIN}\"\nrootpw {SECRET}\naccess to * by self write by * read\n",
             schemas.concat()
         );
         std::fs::write(folder.path().join("slapd.conf"), config).unwrap();
@@ -118,6 +118,15 @@ impl Slapd {
         self.run("ldapmodify", &[], &change);
     }
 
+    /// Sets the time of the last password change, as a tool for Unix accounts does.
+    pub(crate) fn record_password_change(&self, uid: &str) {
+        let change = format!(
+            "dn: uid={uid},{SUFFIX}\nchangetype: modify\nadd: objectClass\nobjectClass: shadowAccount\n-\n\
+             add: shadowLastChange\nshadowLastChange: 20000\n"
+        );
+        self.run("ldapmodify", &[], &change);
+    }
+
     /// Gives somebody another name.
     pub(crate) fn rename(&self, old: &str, new: &str) {
         let (dn, name) = (format!("uid={old},{SUFFIX}"), format!("uid={new}"));
@@ -151,6 +160,7 @@ impl Slapd {
             vec!["mail", "businessCategory:memberOf"].into(),
         );
         set("bind_dn", ADMIN.into());
+        set("change_password", true.into());
         set("bind_password_file", password.into());
         Arc::new(LdapAuthenticator::open(&settings.try_into().unwrap()).unwrap())
     }

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 
 use super::Denial;
 use crate::sign_in::Sso;
+use crate::sign_in::hand_back::Dependency;
 use crate::sign_in::request::RequestContext;
 use castor_authn::{AccountState, Admitted, Identity};
 use castor_cluster::tickets::Session;
@@ -71,17 +72,23 @@ pub fn fit_into_session(sso: &Sso, user: &mut Principal) {
 
 /// The account of a user who has logged in before; `None` if its source can never be asked, so that the login stands.
 pub(super) async fn check_account(
-    sso: &Sso,
+    context: &RequestContext<'_>,
     user: &Principal,
     handler: &str,
 ) -> Result<Option<Admitted>, Denial> {
-    match sso.authn.check_account(&user.id, handler).await {
+    if context.has_failed(Dependency::Account) {
+        return Err(Denial::SourceDown);
+    }
+    match context.sso.authn.check_account(&user.id, handler).await {
         AccountState::Active(account) => match account.details.identity.id() {
             Some(id) if Authentication::of(user).is_other_account(id) => Err(Denial::OtherOwner),
             _ => Ok(Some(*account)),
         },
         AccountState::Ended(rejection) => Err(Denial::AccountEnded(rejection)),
-        AccountState::Unavailable => Err(Denial::SourceDown),
+        AccountState::Unavailable => {
+            context.record_failure(Dependency::Account).await;
+            Err(Denial::SourceDown)
+        }
         AccountState::CannotBeAsked => Ok(None),
     }
 }
@@ -89,10 +96,13 @@ pub(super) async fn check_account(
 /// Gives the user of a session the attributes of today. Returns whether an optional source did not answer.
 ///
 /// A browser's session falls back to its own attributes during an outage, because the browser gets those too.
-pub(super) async fn reload_attributes(sso: &Sso, session: &mut Session) -> Result<bool, Denial> {
+pub(super) async fn reload_attributes(
+    context: &RequestContext<'_>,
+    session: &mut Session,
+) -> Result<bool, Denial> {
     let loaded = match session.offline {
-        Some(_) => load_account(sso, session).await?,
-        None => match timeout(OPTIONAL_CHECK, load_account(sso, session)).await {
+        Some(_) => load_account(context, session).await?,
+        None => match timeout(OPTIONAL_CHECK, load_account(context, session)).await {
             Ok(Err(Denial::SourceDown)) | Err(_) => None,
             Ok(loaded) => loaded?.filter(|account| !has_silent_source(account)),
         },
@@ -103,14 +113,17 @@ pub(super) async fn reload_attributes(sso: &Sso, session: &mut Session) -> Resul
     let is_incomplete = has_silent_source(&account);
     let mut user = to_principal(account);
     AuthenticationMut::of(&mut user).inherit(Authentication::of(&session.tgt.principal));
-    fit_into_session(sso, &mut user);
+    fit_into_session(context.sso, &mut user);
     session.tgt.principal.attributes = user.attributes;
     Ok(is_incomplete)
 }
 
-async fn load_account(sso: &Sso, session: &Session) -> Result<Option<Admitted>, Denial> {
+async fn load_account(
+    context: &RequestContext<'_>,
+    session: &Session,
+) -> Result<Option<Admitted>, Denial> {
     let user = &session.tgt.principal;
-    let Some(account) = check_account(sso, user, &session.tgt.handler).await? else {
+    let Some(account) = check_account(context, user, &session.tgt.handler).await? else {
         return Ok(None);
     };
     // Without the id, these may be the attributes of the next owner of the name.
@@ -119,11 +132,11 @@ async fn load_account(sso: &Sso, session: &Session) -> Result<Option<Admitted>, 
     {
         return Err(Denial::SourceDown);
     }
-    sso.authn
-        .add_attributes(account)
-        .await
-        .map(Some)
-        .ok_or(Denial::SourceDown)
+    let account = context.sso.authn.add_attributes(account).await;
+    if account.is_none() {
+        context.record_failure(Dependency::Account).await;
+    }
+    account.map(Some).ok_or(Denial::SourceDown)
 }
 
 /// Whether two records of a user agree, apart from what the login has added.

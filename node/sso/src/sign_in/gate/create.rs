@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::account::{OPTIONAL_CHECK, check_account};
 use super::authorize::check_access;
 use super::mfa::factor_time;
-use super::{Denial, Destination, next_hook_event};
+use super::{Denial, Destination, LoginStart, next_hook_event};
 use crate::sign_in::request::RequestContext;
 use crate::slo::{Reason, SessionEnd, Slo};
 use castor_cluster::tickets::{Earlier, Look, Session, SessionStart, TicketError, Tickets};
@@ -20,6 +20,7 @@ use castor_services::definition::Lifetimes;
 pub(in crate::sign_in) struct NewSession {
     pub(in crate::sign_in) principal: Principal,
     pub(in crate::sign_in) handler: &'static str,
+    pub(in crate::sign_in) start: LoginStart,
     /// Whether this very request has asked the source of the account. After a page it has not.
     pub(in crate::sign_in) is_account_checked: bool,
     pub(in crate::sign_in) remember_me: bool,
@@ -54,11 +55,15 @@ pub(in crate::sign_in) async fn create_session(
     let who = new.principal.id.clone();
     // Only a session of the same user counts for the limit.
     let replaces = replaces.filter(|old| is_same_user(&old.tgt.principal, &new.principal));
-    if !new.is_account_checked {
+    let start = new.start;
+    if new.is_account_checked {
+        check_revocation(context, &who, start)?;
+    } else {
         recheck_account(
             context,
             &new.principal,
             new.handler,
+            start,
             replaces.is_some() && new.earlier.is_some(),
         )
         .await?;
@@ -67,18 +72,43 @@ pub(in crate::sign_in) async fn create_session(
     let created = create_within_limit(context, new, replaces, at)
         .await
         .map_err(Denial::from);
-    created.inspect_err(|denial| audit_denial(context, &who, at.map(|at| at.address), denial))
+    let created = created
+        .inspect_err(|denial| audit_denial(context, &who, at.map(|at| at.address), denial))?;
+    // A concurrent revocation may have searched for sessions before this one existed.
+    if let Err(denial) = check_revocation(context, &who, start) {
+        Box::pin(end_other_session(
+            context,
+            created.session,
+            Reason::Operator,
+            "ended with its login",
+        ))
+        .await;
+        return Err(denial);
+    }
+    Ok(created)
 }
 
-/// Checks an account that may have been disabled while a page was open, and records a refusal. A step-up goes on during an
-/// outage, as its session does.
+/// Checks that a login has not been revoked, and records a refusal.
+pub(in crate::sign_in) fn check_revocation(
+    context: &RequestContext<'_>,
+    user: &str,
+    start: LoginStart,
+) -> Result<(), Denial> {
+    start
+        .check(&context.sso.replica, user)
+        .inspect_err(|denial| audit_denial(context, user, None, denial))
+}
+
+/// Checks a login after a page, and records a refusal: the account may be disabled, its password changed, or the login revoked.
+/// A step-up goes on during an outage, as its session does.
 pub(in crate::sign_in) async fn recheck_account(
     context: &RequestContext<'_>,
     user: &Principal,
     handler: &str,
+    start: LoginStart,
     is_step_up: bool,
 ) -> Result<(), Denial> {
-    let check = check_account(context.sso, user, handler);
+    let check = check_account(context, user, handler);
     let result = match is_step_up {
         true => match timeout(OPTIONAL_CHECK, check).await {
             Ok(Err(Denial::SourceDown)) | Err(_) => Ok(None),
@@ -87,7 +117,17 @@ pub(in crate::sign_in) async fn recheck_account(
         false => check.await,
     };
     result
-        .map(drop)
+        .and_then(|account| {
+            let current = account.and_then(|account| account.details.password);
+            if start
+                .password
+                .zip(current)
+                .is_some_and(|(old, new)| old != new)
+            {
+                return Err(Denial::LoginRevoked);
+            }
+            start.check(&context.sso.replica, &user.id)
+        })
         .inspect_err(|denial| audit_denial(context, &user.id, None, denial))
 }
 

@@ -2,6 +2,7 @@
 
 use super::HookStop;
 use crate::sign_in::credentials::reason_of;
+use crate::sign_in::request::ClientInfo;
 use castor_authn::Rejection;
 use castor_cluster::tickets::{Refusal, TicketError};
 use castor_ops::audit::{Reason, Why};
@@ -46,6 +47,9 @@ pub enum Denial {
     /// The user name belongs to another account now.
     #[error("its user name has another owner now")]
     OtherOwner,
+    /// The user's sessions were ended, or the password was changed, after the first factor.
+    #[error("the user's sessions were ended, or the password was changed, during the login")]
+    LoginRevoked,
     /// The account is disabled or gone.
     #[error("the account may not be used: {}", .0.as_str())]
     AccountEnded(Rejection),
@@ -107,7 +111,7 @@ impl Denial {
             | Self::GrantEnded
             | Self::TokenReused
             | Self::ConsentRevoked => Reason::WrongGrant,
-            Self::Cluster(TicketError::SessionEnded) => Reason::SessionEnded,
+            Self::LoginRevoked | Self::Cluster(TicketError::SessionEnded) => Reason::SessionEnded,
             Self::Cluster(TicketError::Full) => Reason::Full,
             Self::Cluster(TicketError::TooMany) => Reason::TooManySessions,
             Self::SourceDown | Self::Cluster(TicketError::NotNow) => Reason::NotNow,
@@ -123,6 +127,15 @@ impl Denial {
         }
     }
 
+    /// Like [`Self::why`], for a client that may be a browser, whose user can continue after an interrupt.
+    pub(super) fn why_for(&self, client: &ClientInfo, service: Option<&str>) -> Why {
+        Why {
+            is_pending: client.program.is_none()
+                && matches!(self, Self::Hook(HookStop::Interrupt(_))),
+            ..self.why(service)
+        }
+    }
+
     /// The reason, and the details that it does not give.
     pub(super) fn why(&self, service: Option<&str>) -> Why {
         let why = Why {
@@ -133,9 +146,10 @@ impl Denial {
             Self::Hook(HookStop::Denied(text)) => {
                 why.saying(&text.chars().take(QUOTE_CHARS_MAX).collect::<String>())
             }
-            Self::UnknownAttribute { .. } | Self::SourceDown | Self::Hook(_) => {
-                why.saying(&self.to_string())
-            }
+            Self::UnknownAttribute { .. }
+            | Self::SourceDown
+            | Self::Hook(_)
+            | Self::LoginRevoked => why.saying(&self.to_string()),
             _ => why,
         }
     }

@@ -7,6 +7,7 @@ use http::header::ACCEPT_LANGUAGE;
 use prometheus::{IntCounterVec, Opts, Registry};
 
 use super::{Denial, Destination, fit_into_session};
+use crate::sign_in::hand_back::Dependency;
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
 use castor_ops::audit::Action;
@@ -135,13 +136,13 @@ pub(in crate::sign_in) async fn pass_hook(
 ) -> Result<(), HookStop> {
     let factors = factors_digest(context, &user.id);
     let mut result = apply_verdict(context, user, call).await;
-    // A reset ends the user's sessions, but this login has none yet.
+    // The factor of this login may have been removed.
     if factors != factors_digest(context, &user.id) {
         let cause = "the user's factors have changed during the call";
         result = Err(HookStop::Failed(cause.to_owned()));
     }
     result.inspect_err(|stop| {
-        let why = Denial::Hook(stop.clone()).why(call.service_url);
+        let why = Denial::Hook(stop.clone()).why_for(context.client, call.service_url);
         context.audit_refusal(
             Action::TicketGrantingTicketNotCreated,
             Some(&user.id),
@@ -220,6 +221,11 @@ async fn apply_verdict<'a>(
     user: &'a mut Principal,
     call: HookCall<'a>,
 ) -> Result<(), HookStop> {
+    if context.has_failed(Dependency::Hook) || context.defer_for_hook().await {
+        return Err(HookStop::Failed(
+            "not called in this attempt of the reverse proxy".to_owned(),
+        ));
+    }
     let (sso, config) = (context.sso, context.sso.config.load_full());
     let accepted = context
         .headers
@@ -256,6 +262,7 @@ async fn apply_verdict<'a>(
             // [Login hook](../operating/hook.md#failures)
             tracing::warn!(%error, "the login hook has failed");
             if !config.hook.optional {
+                context.record_failure(Dependency::Hook).await;
                 return Err(HookStop::Failed(error.to_string()));
             }
             let what = format!("continued without the optional login hook: {error}");

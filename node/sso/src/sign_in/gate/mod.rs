@@ -9,6 +9,7 @@
 //! | `mfa` | who needs a second factor, and when one expires |
 //! | `hook` | when the login hook is called, and what its verdict does |
 //! | `account` | what a session keeps of an account, and later checks of it |
+//! | `revocation` | ends pending logins |
 //! | `create`, `session` | creates sessions; finds them |
 //! | `service_ticket`, `proxy`, `token`, `site` | one file for each kind of credential |
 //! | `program` | logins without a browser |
@@ -21,6 +22,7 @@ mod hook;
 mod mfa;
 mod program;
 mod proxy;
+mod revocation;
 mod service_ticket;
 mod session;
 mod site;
@@ -34,6 +36,7 @@ pub use program::{
     ProgramCredentials, ProgramLogin, ProgramLoginError, RevealedUser, log_in_program,
 };
 pub use proxy::{ProxyGrant, create_proxy_grant, find_proxy_grant, revoke_proxy_grant};
+pub use revocation::Revocation;
 pub use service_ticket::{
     ConsumedTicket, Destination, IssuedTicket, NotConsumed, consume, issue_to_program,
 };
@@ -47,10 +50,12 @@ pub use token::{
 
 pub(super) use authorize::accepts_session;
 pub(super) use create::{
-    CreatedSession, NewSession, create_session, end_other_session, recheck_account,
+    CreatedSession, NewSession, check_revocation, create_session, end_other_session,
+    recheck_account,
 };
 pub(super) use hook::{HookCall, factors_digest, next_hook_event, pass_hook};
 pub(super) use mfa::{factor_time, is_site};
+pub(super) use revocation::{LoginStart, find_revocation};
 pub(super) use service_ticket::{ServiceTicketRequest, issue_service_ticket, take_first_ticket};
 pub(super) use session::look_up;
 

@@ -7,7 +7,9 @@ use castor_proto::ticket::{Principal, TicketId};
 
 use super::authorize::{Purpose, authorize, check_access};
 use super::hook::{HookCall, HookStop, has_missed_hook, next_hook_event, pass_hook};
-use super::{Authorized, Denial, Destination, NewSession, create_session, take_first_ticket};
+use super::{
+    Authorized, Denial, Destination, LoginStart, NewSession, create_session, take_first_ticket,
+};
 use crate::factors::{Shown, Whose};
 use crate::sign_in::credentials::CredentialResult;
 use crate::sign_in::refused_factor;
@@ -53,6 +55,7 @@ pub struct ProgramLogin {
     pub(super) principal: Principal,
     handler: &'static str,
     whose: Whose,
+    start: LoginStart,
 }
 
 /// A user, as `/v1/users` returns them.
@@ -81,11 +84,18 @@ pub async fn log_in_program<'a>(
         code,
         service,
     } = credentials;
-    let (mut principal, handler) =
+    // Before the password is checked, so that it is checked once.
+    if context.defer_for_hook().await {
+        return Err(ProgramLoginError::Unavailable);
+    }
+    let (mut principal, handler, start) =
         match context.judge_credentials(username, password, service).await {
             CredentialResult::Accepted {
-                principal, handler, ..
-            } => (principal, handler),
+                principal,
+                handler,
+                start,
+                ..
+            } => (principal, handler, start),
             CredentialResult::Rejected | CredentialResult::Account { .. } => {
                 return Err(ProgramLoginError::Rejected);
             }
@@ -114,6 +124,7 @@ pub async fn log_in_program<'a>(
         principal,
         handler,
         whose,
+        start,
     })
 }
 
@@ -193,6 +204,7 @@ impl ProgramLogin {
         NewSession {
             principal: self.principal,
             handler: self.handler,
+            start: self.start,
             is_account_checked: true,
             remember_me: false,
             lifetimes,

@@ -60,7 +60,7 @@ impl Destination<'_> {
             Action::ServiceTicketNotCreated,
             Some(user),
             what,
-            denial.why(Some(self.address)),
+            denial.why_for(context.client, Some(self.address)),
         );
         denial
     }

@@ -278,7 +278,7 @@ impl<'a> TokenUse<'a> {
         let is_offline = login.offline.is_some();
         let of_login = (checks_account && !is_offline).then(|| login.tgt.principal.clone());
         let is_incomplete = (is_offline || checks_account || origin.is_session_outdated)
-            && reload_attributes(self.context.sso, &mut login).await?;
+            && reload_attributes(self.context, &mut login).await?;
         origin.is_session_outdated |=
             of_login.is_some_and(|old| !has_same_attributes(&old, &login.tgt.principal));
         let expires_at = login.hard_expiry;

@@ -115,6 +115,7 @@ impl RequestContext<'_> {
                 wanted: NewPasswordForm {
                     new: fields.new_password.to_owned().into(),
                     again: fields.confirmed_password.to_owned().into(),
+                    execution: fields.execution.to_owned(),
                 },
                 proof: fields.proof,
                 passkey: fields.passkey,
@@ -274,10 +275,11 @@ impl RequestContext<'_> {
                 principal,
                 handler,
                 notice,
+                start,
             } => {
                 let known = Authenticated {
                     told: notice.map(PageBefore::Password),
-                    ..Authenticated::new(principal, handler, wishes)
+                    ..Authenticated::new(principal, handler, wishes, start)
                 };
                 self.signed_in(asked, known).await
             }
@@ -313,6 +315,7 @@ struct Fields<'a> {
     wishes: Wishes,
     stop_asking: bool,
     shown: &'a str,
+    execution: &'a str,
     new_password: &'a str,
     confirmed_password: &'a str,
     proof: Proof,
@@ -340,6 +343,7 @@ fn fields(form: &Form) -> Result<Fields<'_>, FormError> {
         }
     }
     Ok(Fields {
+        execution,
         username: form.one("username")?.unwrap_or_default(),
         password: form.one("password")?.unwrap_or_default(),
         wishes: Wishes {

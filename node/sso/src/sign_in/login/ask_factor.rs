@@ -7,9 +7,9 @@ use axum::response::Response;
 use http::StatusCode;
 
 use super::LoginRequest;
-use super::attempt::{Half, attempt_cookie, digest};
+use super::attempt::{Half, attempt_cookie};
 use super::duo::Waiting;
-use super::let_in::{AskedOfIdp, Authenticated, PageBefore, Wishes};
+use super::let_in::{Authenticated, PageBefore, Wishes};
 use crate::factors::Record;
 use crate::factors::kinds::{self, Asking};
 use crate::factors::metrics::Met;
@@ -115,18 +115,14 @@ impl RequestContext<'_> {
         }
         let mut principal = self.principal_for_request(&tgt.principal).into_owned();
         AuthenticationMut::of(&mut principal).set_factor_time(factor_time(session));
+        let wishes = Wishes {
+            remember_me: tgt.remember_me,
+            warn: cookies::warns(self.headers),
+        };
         Some(Authenticated {
-            principal,
-            handler: self.sso.authn.handler(&tgt.handler)?,
-            wishes: Wishes {
-                remember_me: tgt.remember_me,
-                warn: cookies::warns(self.headers),
-            },
             is_account_checked: false,
             earlier: Some(session.handed_on()),
-            told: None,
-            asked_of_idp: AskedOfIdp::default(),
-            authenticated_at: None,
+            ..self.start_login(principal, self.sso.authn.handler(&tgt.handler)?, wishes)
         })
     }
 
@@ -155,25 +151,8 @@ impl RequestContext<'_> {
             return self.error(ErrorKind::Failed);
         }
         let browser = self.attempt_value();
-        let mut half = Half {
-            who: known.principal.id,
-            attributes: known.principal.attributes,
-            handler: known.handler.to_owned(),
-            remember_me: known.wishes.remember_me,
-            warn: known.wishes.warn,
-            wanted: wanted.iter().map(|factor| factor.id().to_owned()).collect(),
-            tries: 0,
-            browser: digest(&browser),
-            setup: None,
-            challenge: String::new(),
-            handle: record.handle.clone(),
-            pass: None,
-            steps_up: known.earlier.is_some(),
-            at_duo: None,
-            deadline: None,
-            authenticated_at: known.authenticated_at,
-            is_sealed: false,
-        };
+        let earlier = known.earlier;
+        let mut half = Half::new(known, &wanted, &browser, record);
         half.deadline = Some(self.sso.tickets.now() + half.life_ms(record));
         if half.wants(Factor::Duo) && !record.can_meet(&wanted) {
             self.count(Met::Asked);
@@ -181,7 +160,7 @@ impl RequestContext<'_> {
                 asked,
                 half,
                 record,
-                earlier: known.earlier,
+                earlier,
             };
             let mut response = Box::pin(self.send_to_duo(waiting)).await;
             set_cookie(&mut response, attempt_cookie(&browser));
@@ -264,7 +243,12 @@ impl RequestContext<'_> {
         failure: Option<(FactorFailure, FactorField)>,
     ) -> Response {
         let target = asked.target.as_ref();
-        half.is_sealed = failure.is_none() && self.can_be_sealed(&half, record);
+        half.witness = if failure.is_none() && self.can_be_sealed(&half, record) {
+            self.renew_witness().await
+        } else {
+            None
+        };
+        half.is_sealed = half.witness.is_some();
         half.challenge = hexadecimal(&self.sso.rng.bytes::<32>());
         if half.setup.is_some() {
             half.handle = hexadecimal(&self.sso.rng.bytes::<32>());

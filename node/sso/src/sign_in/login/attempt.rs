@@ -3,19 +3,22 @@
 //! A ticket of its own kind keeps it, which any node can take once. If the factor itself counts once, as a code does, the first
 //! page carries it instead, sealed. That saves two rounds between the nodes.
 //!
-//! *Security*: nobody can end a sealed attempt. So it is good for some minutes after the password, and never made anew.
+//! *Security*: a sealed attempt cannot be consumed, only revoked. So it is good for some minutes, and never made anew.
 
 use std::time::Duration;
 
 use castor_proto::ids::WallMs;
 use castor_proto::seal::Purpose;
 use castor_proto::seal::aead::SealedValue;
-use castor_proto::ticket::{Principal, TicketId, Tst};
+use castor_proto::ticket::Principal;
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 
+use super::let_in::Authenticated;
 use crate::factors::kinds::{self, Kind, Seed};
 use crate::factors::{Pass, Record};
+use crate::sign_in::gate::{LoginStart, check_revocation};
+use crate::sign_in::pending::{PendingKind, Witness};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::TicketError;
 use castor_services::factors::Factor;
@@ -77,6 +80,12 @@ pub(super) struct Half {
     /// When the user authenticated, if the login hook has interrupted since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) authenticated_at: Option<WallMs>,
+    /// Earlier releases do not set it; see [`RequestContext::start_of`].
+    #[serde(default)]
+    start: Option<LoginStart>,
+    /// Set if the page carries it, except by earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) witness: Option<Witness>,
     /// The page carries it.
     #[serde(skip)]
     pub(super) is_sealed: bool,
@@ -95,6 +104,36 @@ pub(super) struct AtDuo {
 }
 
 impl Half {
+    /// An attempt that any of the `wanted` factors completes. `browser` is the value of the cookie.
+    pub(super) fn new(
+        known: Authenticated,
+        wanted: &[Factor],
+        browser: &str,
+        record: &Record,
+    ) -> Self {
+        Self {
+            who: known.principal.id,
+            attributes: known.principal.attributes,
+            handler: known.handler.to_owned(),
+            remember_me: known.wishes.remember_me,
+            warn: known.wishes.warn,
+            wanted: wanted.iter().map(|factor| factor.id().to_owned()).collect(),
+            tries: 0,
+            browser: digest(browser),
+            setup: None,
+            challenge: String::new(),
+            handle: record.handle.clone(),
+            pass: None,
+            steps_up: known.earlier.is_some(),
+            at_duo: None,
+            deadline: None,
+            authenticated_at: known.authenticated_at,
+            start: Some(known.start),
+            witness: None,
+            is_sealed: false,
+        }
+    }
+
     pub(super) fn principal(&self) -> Principal {
         Principal {
             id: self.who.clone(),
@@ -161,26 +200,30 @@ impl RequestContext<'_> {
             let sealed = SealedValue::seal(&ring, Purpose::LoginFlow, context, nonce, &plain);
             return Ok(sealed.map_err(|_| TicketError::TooLarge)?.to_text());
         }
-        // Not zero, so that the next answer finds out that it is too late.
-        let life = half.deadline.map_or(LIFE, |deadline| {
-            Duration::from_millis(deadline.saturating_sub(tickets.now()).max(1_000))
-        });
-        let state = Tst {
-            subject: "second factor".to_owned(),
-            properties: vec![("attempt".to_owned(), text)],
-        };
-        Ok(tickets.keep(state, life).await?.as_str().to_owned())
+        let deadline = half
+            .deadline
+            .unwrap_or(tickets.now() + LIFE.as_secs() * 1000);
+        self.store_pending(PendingKind::Factor, &half.who, text, deadline)
+            .await
+    }
+
+    /// When the login of an attempt began. For an attempt of an earlier release, that follows from the deadline.
+    pub(super) fn start_of(&self, half: &Half) -> LoginStart {
+        half.start.unwrap_or_else(|| {
+            let factors = self.sso.factors.as_ref().filter(|_| half.setup.is_none());
+            let record = factors.and_then(|factors| factors.of(&half.who).ok());
+            let life_ms =
+                record.map_or(SETUP_LIFE.as_secs() * 1000, |record| half.life_ms(&record));
+            let shown = half.deadline.unwrap_or(0).saturating_sub(life_ms);
+            LoginStart::from_time(half.authenticated_at.unwrap_or(shown))
+        })
     }
 
     /// The attempt that a form sends back, with the value of the cookie; `None` if it is over, or not of this browser.
     pub(super) async fn attempt(&self, sent: &str) -> Result<Option<(String, Half)>, TicketError> {
-        let half = match TicketId::parse(sent) {
-            Ok(id) => {
-                let state = self.take_state(&id, "").await?;
-                let state = state.and_then(|state| state.properties.into_iter().next());
-                state.and_then(|(_, text)| serde_json::from_str::<Half>(&text).ok())
-            }
-            Err(_) => self.opened(sent),
+        let half = match self.take_pending(PendingKind::Factor, sent).await? {
+            Some(text) => serde_json::from_str::<Half>(&text).ok(),
+            None => self.opened(sent),
         };
         let now = self.sso.tickets.now();
         Ok(half.and_then(|mut half| {
@@ -193,6 +236,7 @@ impl RequestContext<'_> {
             }
             let mut sent = cookies::values(self.headers, ATTEMPT_COOKIE);
             let browser = sent.find(|value| digest(value) == half.browser)?;
+            check_revocation(self, &half.who, self.start_of(&half)).ok()?;
             Some((browser.to_owned(), half))
         }))
     }
@@ -213,7 +257,8 @@ impl RequestContext<'_> {
         // Another node may be ahead by some milliseconds.
         let age = tickets.now().saturating_sub(WallMs::from_be_bytes(*made));
         let half: Half = serde_json::from_slice(text).ok()?;
-        (u128::from(age) < LIFE.as_millis()).then_some(Half {
+        let is_witnessed = half.witness.is_none_or(|witness| self.has_witness(witness));
+        (is_witnessed && u128::from(age) < LIFE.as_millis()).then_some(Half {
             is_sealed: true,
             ..half
         })

@@ -96,8 +96,9 @@ impl RequestContext<'_> {
             return Box::pin(self.send_to_duo(waiting)).await;
         }
         // Before the answer registers a factor, or uses up a recovery code.
+        let (user, start) = (half.principal(), self.start_of(&half));
         if let Err(denial) =
-            recheck_account(self, &half.principal(), &half.handler, earlier.is_some()).await
+            recheck_account(self, &user, &half.handler, start, earlier.is_some()).await
         {
             return self.deny(asked, &denial);
         }
@@ -276,7 +277,7 @@ impl RequestContext<'_> {
             is_account_checked: false,
             earlier,
             authenticated_at: half.authenticated_at,
-            ..Authenticated::new(half.principal(), handler, wishes)
+            ..Authenticated::new(half.principal(), handler, wishes, self.start_of(half))
         })
     }
 

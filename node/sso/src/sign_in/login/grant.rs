@@ -89,7 +89,9 @@ impl RequestContext<'_> {
             (Denial::AccountEnded(rejection), _) => {
                 self.form(asked, Some(Failure::Account(state_of(*rejection))), "")
             }
-            (Denial::OtherOwner, _) => self.form(asked, Some(Failure::Expired), ""),
+            (Denial::OtherOwner | Denial::LoginRevoked, _) => {
+                self.form(asked, Some(Failure::Expired), "")
+            }
             (Denial::UnknownAttribute { .. }, _) => self.error(ErrorKind::Attributes),
             (_, Some(url)) => self.redirect(url),
             (_, None) => self.error(ErrorKind::Access),

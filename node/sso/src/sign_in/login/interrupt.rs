@@ -1,13 +1,11 @@
 //! Takes a browser through the login hook: shows its denials and interrupts, and goes on when the user returns.
 //!
-//! A login that waits has no session. It is kept in a ticket of its own kind, which any node can take once, and only for the browser
+//! A login that waits has no session. Its state is stored, and any node can take it once, and only for the browser
 //! that began it. The hook is then called again, because only it knows whether the user has done what it wanted.
 
-use std::time::Duration;
-
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::{Principal, TicketId, Tst};
+use castor_proto::ticket::Principal;
 use http::{HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +13,10 @@ use super::attempt::digest;
 use super::let_in::{AskedOfIdp, Authenticated, PageBefore, Wishes};
 use super::{LoginRequest, action};
 use crate::sign_in::gate::{
-    HookCall, HookStop, ServiceTicketRequest, factors_digest, next_hook_event, pass_hook,
-    recheck_account,
+    HookCall, HookStop, LoginStart, ServiceTicketRequest, check_revocation, factors_digest,
+    next_hook_event, pass_hook, recheck_account,
 };
+use crate::sign_in::pending::PendingKind;
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{NoTicket, Target};
 use castor_cluster::tickets::{Session, TicketError};
@@ -39,7 +38,6 @@ pub(super) const PARAMETER: &str = "interrupt";
 const LIFE_MS: u64 = 15 * 60_000;
 const COOKIE: &str = "__Host-CASINTERRUPT";
 const COOKIE_DIGITS: usize = 32;
-const SUBJECT: &str = "interrupt";
 
 /// A login that the hook has interrupted.
 #[derive(Serialize, Deserialize)]
@@ -68,6 +66,9 @@ enum Waiting {
     Ticket {
         session: String,
         from_new_login: bool,
+        /// Whose limit applies when it is stored.
+        #[serde(skip)]
+        user: String,
     },
 }
 
@@ -84,6 +85,9 @@ struct WaitingUser {
     authenticated_at: WallMs,
     /// Stands for the factors that the user had; `None` if they could not be read.
     factors: Option<String>,
+    /// Earlier releases do not set it.
+    #[serde(default)]
+    start: Option<LoginStart>,
 }
 
 impl RequestContext<'_> {
@@ -105,7 +109,11 @@ impl RequestContext<'_> {
                 resumed: before.as_ref().map(|before| &before.resumed),
                 ..HookCall::new(event, known.handler, target.map(Target::destination))
             };
-            if let Err(stop) = pass_hook(self, &mut known.principal, call).await {
+            let passed = pass_hook(self, &mut known.principal, call).await;
+            if let Err(denial) = check_revocation(self, &known.principal.id, known.start) {
+                return self.deny(asked, &denial);
+            }
+            if let Err(stop) = passed {
                 let waiting = Waiting::Session(self.waiting_user(known));
                 return self
                     .stop_by_hook(asked, &stop, waiting, before.as_ref())
@@ -153,6 +161,7 @@ impl RequestContext<'_> {
         let waiting = Waiting::Ticket {
             session: key_of(request.session),
             from_new_login: request.from_new_login,
+            user: request.session.tgt.principal.id.clone(),
         };
         self.stop_by_hook(asked, stop, waiting, progress).await
     }
@@ -164,6 +173,9 @@ impl RequestContext<'_> {
         waiting: Waiting,
         before: Option<&Progress>,
     ) -> Response {
+        if self.is_deferred() {
+            return StatusCode::SERVICE_UNAVAILABLE.into_response();
+        }
         match (stop, asked.target.as_ref().filter(|_| asked.gateway)) {
             (HookStop::Denied(_), Some(target)) => target.onward.send_back(self, NoTicket::Access),
             (_, Some(target)) => target.onward.send_back(self, NoTicket::Page),
@@ -225,8 +237,8 @@ impl RequestContext<'_> {
             progress: Progress { resumed, deadline },
             waiting,
         };
-        let id = match self.keep_pending(&pending).await {
-            Ok(id) => id.as_str().to_owned(),
+        let id = match self.store_interrupt(&pending).await {
+            Ok(id) => id,
             Err(error) => return self.ticket_error(error),
         };
         let proof = self.proof(&pending.execution, None);
@@ -271,33 +283,31 @@ impl RequestContext<'_> {
         with_parameter(&login, PARAMETER, id)
     }
 
-    async fn keep_pending(&self, pending: &Pending) -> Result<TicketId, TicketError> {
-        let tickets = &self.sso.tickets;
+    async fn store_interrupt(&self, pending: &Pending) -> Result<String, TicketError> {
         let text = serde_json::to_string(pending).map_err(|_| TicketError::TooLarge)?;
-        let state = Tst {
-            subject: SUBJECT.to_owned(),
-            properties: vec![(SUBJECT.to_owned(), text)],
+        let user = match &pending.waiting {
+            Waiting::Session(user) => &user.name,
+            Waiting::Ticket { user, .. } => user,
         };
-        let left = pending.progress.deadline.saturating_sub(tickets.now());
-        tickets
-            .keep(state, Duration::from_millis(left.max(1_000)))
-            .await
+        self.store_pending(
+            PendingKind::Interrupt,
+            user,
+            text,
+            pending.progress.deadline,
+        )
+        .await
     }
 
     /// `None` if it was taken before, is too old, or is not of this browser.
-    async fn take_pending(&self, sent: &str) -> Result<Option<Pending>, TicketError> {
+    async fn take_interrupt(&self, sent: &str) -> Result<Option<Pending>, TicketError> {
         let browsers: Vec<String> = cookies::values(self.headers, COOKIE).map(digest).collect();
         // A link checker has no cookie, and must not use it up.
-        let Some(id) = TicketId::parse(sent).ok().filter(|_| !browsers.is_empty()) else {
+        if browsers.is_empty() {
             return Ok(None);
-        };
+        }
         let tickets = &self.sso.tickets;
-        // Only a request that a proxy sends again has the same id, and gets it a second time.
-        let state = self.take_state(&id, &self.client.request_id).await?;
-        let text = state
-            .filter(|state| state.subject == SUBJECT)
-            .and_then(|state| state.properties.into_iter().next());
-        let pending = text.and_then(|(_, text)| serde_json::from_str::<Pending>(&text).ok());
+        let text = self.take_pending(PendingKind::Interrupt, sent).await?;
+        let pending = text.and_then(|text| serde_json::from_str::<Pending>(&text).ok());
         Ok(pending
             .filter(|one| browsers.contains(&one.browser) && tickets.now() < one.progress.deadline))
     }
@@ -310,7 +320,11 @@ impl RequestContext<'_> {
         sent: &str,
         is_posted: bool,
     ) -> Response {
-        let pending = match self.take_pending(sent).await {
+        // Before the state is consumed.
+        if self.defer_for_hook().await {
+            return StatusCode::SERVICE_UNAVAILABLE.into_response();
+        }
+        let pending = match self.take_interrupt(sent).await {
             // Only Castor's own form accepts terms.
             Ok(Some(pending)) if is_posted || pending.progress.resumed.kind == Kind::Redirect => {
                 pending
@@ -326,13 +340,13 @@ impl RequestContext<'_> {
         match pending.waiting {
             Waiting::Session(user) => {
                 if let Some(known) = self.known_again(user, session.as_ref()) {
-                    self.audit_return(&known.principal, &progress);
                     return self.resume_login(&asked, known, progress).await;
                 }
             }
             Waiting::Ticket {
                 session: key,
                 from_new_login,
+                ..
             } => {
                 if let Some(session) = session.filter(|session| key_of(session) == key)
                     && let Some(target) = &asked.target
@@ -372,13 +386,21 @@ impl RequestContext<'_> {
             remember_me: user.remember_me,
             warn: user.warn,
         };
+        let start = user
+            .start
+            .unwrap_or(LoginStart::from_time(user.authenticated_at));
         Some(Authenticated {
             is_account_checked: false,
             earlier,
             told: user.told,
             asked_of_idp: user.asked_of_idp,
             authenticated_at: Some(user.authenticated_at),
-            ..Authenticated::new(principal, self.sso.authn.handler(&user.handler)?, wishes)
+            ..Authenticated::new(
+                principal,
+                self.sso.authn.handler(&user.handler)?,
+                wishes,
+                start,
+            )
         })
     }
 
@@ -400,6 +422,7 @@ impl RequestContext<'_> {
             asked_of_idp: known.asked_of_idp,
             authenticated_at: known.authenticated_at.unwrap_or(now),
             factors,
+            start: Some(known.start),
         }
     }
 
@@ -432,11 +455,18 @@ impl RequestContext<'_> {
         progress: Progress,
     ) -> Response {
         let is_step_up = known.earlier.is_some();
-        if let Err(denial) =
-            recheck_account(self, &known.principal, known.handler, is_step_up).await
+        if let Err(denial) = recheck_account(
+            self,
+            &known.principal,
+            known.handler,
+            known.start,
+            is_step_up,
+        )
+        .await
         {
             return self.deny(asked, &denial);
         }
+        self.audit_return(&known.principal, &progress);
         known.is_account_checked = true;
         match self.factor_after_hook(asked, known).await {
             Ok(known) => self.through_hook(asked, known, Some(progress)).await,

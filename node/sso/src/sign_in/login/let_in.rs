@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::LoginRequest;
 use crate::factors::record::FRESH_MS;
 use crate::sign_in::gate::{
-    self, CreatedSession, Denial, Destination, NewSession, ServiceTicketRequest, accepts_session,
-    create_session, next_hook_event,
+    self, CreatedSession, Denial, Destination, LoginStart, NewSession, ServiceTicketRequest,
+    accepts_session, create_session, next_hook_event,
 };
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::Target;
@@ -40,6 +40,7 @@ pub(super) struct Authenticated {
     /// The handler that accepted the password.
     pub(super) handler: &'static str,
     pub(super) wishes: Wishes,
+    pub(super) start: LoginStart,
     /// Whether this very request has asked the source of the account.
     pub(super) is_account_checked: bool,
     /// The session for which the password was typed, if a second factor is added to it.
@@ -60,11 +61,17 @@ pub(super) struct AskedOfIdp {
 
 impl Authenticated {
     /// A user whose source has accepted them in this request.
-    pub(super) fn new(principal: Principal, handler: &'static str, wishes: Wishes) -> Self {
+    pub(super) fn new(
+        principal: Principal,
+        handler: &'static str,
+        wishes: Wishes,
+        start: LoginStart,
+    ) -> Self {
         Self {
             principal,
             handler,
             wishes,
+            start,
             is_account_checked: true,
             earlier: None,
             told: None,
@@ -94,6 +101,22 @@ enum StoredNotice {
 const OFFER: PageBefore = PageBefore::Factor(FactorNotice::Passkey);
 
 impl RequestContext<'_> {
+    /// Starts a login with a first factor other than a password.
+    pub(super) fn start_login(
+        &self,
+        principal: Principal,
+        handler: &'static str,
+        wishes: Wishes,
+    ) -> Authenticated {
+        let start = LoginStart::new(
+            &self.sso.replica,
+            &principal.id,
+            self.client.arrived_at,
+            None,
+        );
+        Authenticated::new(principal, handler, wishes, start)
+    }
+
     /// Goes on with a user who has shown everything that Castor's own rules need.
     pub(super) async fn let_in(&self, asked: &LoginRequest, known: Authenticated) -> Response {
         let service = asked.target.as_ref().map(|target| &*target.registered);
@@ -113,15 +136,13 @@ impl RequestContext<'_> {
         // An interrupted login is a new one for the service, but its credentials are as old as they are.
         let is_own_login = earlier.is_none();
         let earlier = earlier.or(known.authenticated_at.map(without_session));
-        let has_shown_own = Authentication::of(&principal).has_local_factor();
-        if let Some(factors) = self.sso.factors.as_ref().filter(|_| has_shown_own) {
-            self.bind(factors, &principal);
-        }
+        self.bind_own_factor(&principal);
         let target = asked.target.as_ref();
         let lifetimes = target.map(|target| target.registered.lifetimes);
         let start = NewSession {
             principal,
             handler,
+            start: known.start,
             is_account_checked: known.is_account_checked,
             remember_me: wishes.remember_me,
             lifetimes: lifetimes.unwrap_or_default(),
@@ -174,6 +195,14 @@ impl RequestContext<'_> {
         set_cookie(&mut response, self.warn_cookie(wishes.warn, &session));
         set_cookie(&mut response, self.remember_way(&session.tgt.principal));
         response
+    }
+
+    fn bind_own_factor(&self, user: &Principal) {
+        if let Some(factors) = &self.sso.factors
+            && Authentication::of(user).has_local_factor()
+        {
+            self.bind(factors, user);
+        }
     }
 
     fn show_signed_in(&self, session: &Session) -> Response {

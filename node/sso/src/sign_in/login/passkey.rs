@@ -390,7 +390,7 @@ impl RequestContext<'_> {
         AuthenticationMut::of(&mut principal).set_passkey();
         let known = Authenticated {
             told: notice.map(PageBefore::Password),
-            ..Authenticated::new(principal, handler, wishes)
+            ..self.start_login(principal, handler, wishes)
         };
         self.signed_in(asked, known).await
     }

@@ -10,9 +10,11 @@ use zeroize::Zeroizing;
 use super::LoginRequest;
 use super::let_in::{Authenticated, Wishes};
 use crate::sign_in::credentials::CredentialResult;
+use crate::sign_in::gate::{LoginStart, Revocation, find_revocation};
 use crate::sign_in::request::{RequestContext, set_cookie, set_retry_after};
 use castor_authn::{NewPassword, Throttled, Weakness};
 use castor_web::cookies;
+use castor_web::flow::FlowState;
 use castor_web::headers::Needs;
 use castor_web::pages::{AccountState, ErrorKind, Failure, NewPasswordPage, NotTaken, Page};
 
@@ -21,6 +23,8 @@ use castor_web::pages::{AccountState, ErrorKind, Failure, NewPasswordPage, NotTa
 pub(super) struct NewPasswordForm {
     pub(super) new: Zeroizing<String>,
     pub(super) again: Zeroizing<String>,
+    /// The sealed state, which has the age of the form.
+    pub(super) execution: String,
 }
 
 impl RequestContext<'_> {
@@ -89,6 +93,15 @@ impl RequestContext<'_> {
         if wanted.new != wanted.again {
             return again(NotTaken::Differ);
         }
+        // *Security*: only a user with the right password learns of the revocation.
+        if self.is_form_revoked(username, &wanted.execution)
+            && matches!(
+                self.judge_credentials(username, old, asked.address()).await,
+                CredentialResult::Accepted { .. } | CredentialResult::Account { .. }
+            )
+        {
+            return self.form(asked, Some(Failure::Expired), username);
+        }
         let changed = match self.judge_new_password(username, old, &wanted.new).await {
             Ok(changed) => changed,
             Err(Throttled { seconds, .. }) => {
@@ -107,18 +120,36 @@ impl RequestContext<'_> {
         }
         let at = asked.address();
         let judged = self.judge_credentials(username, &wanted.new, at).await;
+        let typed = self.sso.config.load().authn.user_name(username);
+        let (who, revocation) = match &judged {
+            CredentialResult::Accepted { principal, .. } => {
+                (principal.id.as_str(), Revocation::of_user(&principal.id))
+            }
+            _ => (typed, Revocation::of_typed_name(typed)),
+        };
+        let revoked = revocation.publish(&self.sso.replica).await;
         if let Some(factors) = &self.sso.factors {
-            let who = match &judged {
-                CredentialResult::Accepted { principal, .. } => &principal.id,
-                _ => username,
-            };
             factors.forget_browsers(who).await;
+        }
+        if let Err(error) = revoked {
+            // Log reference: tickets/session-end
+            tracing::warn!(%error, "pending logins could not be ended after a password change");
         }
         match judged {
             CredentialResult::Accepted {
-                principal, handler, ..
+                principal,
+                handler,
+                start,
+                ..
             } => {
-                self.signed_in(asked, Authenticated::new(principal, handler, wishes))
+                // This login has the new password, so its own revocation must not end it.
+                let start = LoginStart::new(
+                    &self.sso.replica,
+                    &principal.id,
+                    self.sso.tickets.now(),
+                    start.password,
+                );
+                self.signed_in(asked, Authenticated::new(principal, handler, wishes, start))
                     .await
             }
             // Another server of the directory may not have the new password yet.
@@ -128,6 +159,20 @@ impl RequestContext<'_> {
             | CredentialResult::Throttled(_)
             | CredentialResult::NotNow => self.form(asked, Some(Failure::Changed), username),
         }
+    }
+
+    /// Whether the user's pending logins were revoked after the form was shown.
+    fn is_form_revoked(&self, username: &str, execution: &str) -> bool {
+        let replica = &self.sso.replica;
+        let revoked = find_revocation(replica, self.sso.config.load().authn.user_name(username));
+        let now = replica.now();
+        FlowState::open(
+            execution,
+            &replica.keyring(),
+            now,
+            now.saturating_sub(revoked),
+        )
+        .is_err()
     }
 }
 

@@ -299,7 +299,7 @@ impl RequestContext<'_> {
                 factor: attempt.has_demanded,
                 fresh_login: attempt.request.force,
             },
-            ..Authenticated::new(principal, handler, wishes)
+            ..self.start_login(principal, handler, wishes)
         }
     }
 

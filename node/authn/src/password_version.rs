@@ -1,0 +1,28 @@
+//! Detects that a password has changed between two look-ups of an account.
+
+use serde::{Deserialize, Serialize};
+
+/// A digest of what a source changes with the password: the stored hash, or the time of the change.
+///
+/// *Security*: it may derive from a weak hash, so it must not reach a client or a log.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PasswordVersion(u32);
+
+impl PasswordVersion {
+    /// The version that these values stand for.
+    pub fn of(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        let mut hasher = blake3::Hasher::new_derive_key("castor 2026 password version v1");
+        for value in values {
+            hasher.update(value.as_ref()).update(&[0]);
+        }
+        let mut digest = [0; 4];
+        hasher.finalize_xof().fill(&mut digest);
+        Self(u32::from_le_bytes(digest))
+    }
+}
+
+impl std::fmt::Debug for PasswordVersion {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PasswordVersion")
+    }
+}

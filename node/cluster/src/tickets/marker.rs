@@ -1,0 +1,49 @@
+//! Replicated timestamps that only grow, and are forgotten after [`MARKER_LIFE_MS`].
+//!
+//! A marker is a tombstone without a ticket, and its expiry encodes the time. Expiries are joined by their maximum, so nodes of
+//! every release replicate markers, and a full store still accepts them.
+
+use castor_proto::delta::DestroyReason;
+use castor_proto::ids::WallMs;
+use castor_proto::ticket::{TicketKey, TicketKind};
+
+use super::{Replica, TicketError};
+
+/// How long a marker is kept. This is part of the stored format.
+pub const MARKER_LIFE_MS: u64 = 2 * 3_600_000;
+
+/// The name of a replicated timestamp.
+#[derive(Debug, Clone, Copy)]
+pub struct Marker(TicketKey);
+
+impl Marker {
+    /// The marker of one kind for a subject. It does not depend on the cluster's keys, which may be rotated.
+    pub fn new(kind: &'static str, subject: &[u8]) -> Self {
+        let mut hasher = blake3::Hasher::new_derive_key("castor 2026 marker v1");
+        hasher.update(kind.as_bytes()).update(&[0]).update(subject);
+        let mut key = [0; 16];
+        hasher.finalize_xof().fill(&mut key);
+        Self(TicketKey(key))
+    }
+}
+
+impl Replica {
+    /// The ticket time of a marker, as far as this node knows.
+    pub fn read_marker(&self, marker: Marker) -> Option<WallMs> {
+        let entry = self.handle.store().entry(&marker.0)?;
+        Some(entry.hard_expiry.saturating_sub(MARKER_LIFE_MS))
+    }
+
+    /// Advances a marker to the present, and by at least a millisecond. Returns when every peer knows, or after one second.
+    ///
+    /// # Errors
+    /// [`TicketError::NotNow`]: the marker is unchanged.
+    pub async fn advance_marker(&self, marker: Marker) -> Result<(), TicketError> {
+        let next = self.read_marker(marker).map_or(0, |time| time + 1);
+        let expiry = self.now().max(next) + MARKER_LIFE_MS;
+        self.handle
+            .write_tombstone(marker.0, TicketKind::Pgt, expiry, DestroyReason::Operator)
+            .await?;
+        Ok(())
+    }
+}

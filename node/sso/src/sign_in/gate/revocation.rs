@@ -1,0 +1,106 @@
+//! Ends pending logins: those between the first factor and the session.
+//!
+//! A pending login may exist only in a browser, so it cannot be deleted. It records the user's latest revocation when it starts,
+//! and ends when there is a later one. Sessions and tickets never read revocations.
+
+use castor_proto::ids::WallMs;
+use serde::{Deserialize, Serialize};
+
+use super::Denial;
+use castor_authn::PasswordVersion;
+use castor_authn::spelling::{composed, folded};
+use castor_cluster::tickets::{MARKER_LIFE_MS, Marker, Replica, TicketError};
+
+/// An upper bound for the difference between the ticket times of two healthy nodes.
+const CLOCK_SKEW_MS: u64 = 1_000;
+/// No sequence of pages may outlast the revocation that ends it.
+const LOGIN_LIFE_MS: u64 = MARKER_LIFE_MS - CLOCK_SKEW_MS;
+
+/// Whose pending logins end.
+#[derive(Debug, Clone, Copy)]
+pub struct Revocation(Marker);
+
+impl Revocation {
+    /// Those of all users.
+    pub fn of_all() -> Self {
+        Self(Marker::new("logins", &[]))
+    }
+
+    /// Those of the user with this name, as sessions have it.
+    pub fn of_user(name: &str) -> Self {
+        Self(Marker::new("logins of user", composed(name).as_bytes()))
+    }
+
+    /// Those of every user whom a typed name may mean. Some sources cannot be asked for the exact name.
+    pub fn of_typed_name(name: &str) -> Self {
+        Self(Marker::new("logins of name", folded(name).as_bytes()))
+    }
+
+    /// Ends the logins on all nodes. Call it before searching for sessions to end, so that no login slips between the two.
+    ///
+    /// # Errors
+    /// [`TicketError::NotNow`]: nothing has ended.
+    pub async fn publish(self, replica: &Replica) -> Result<(), TicketError> {
+        replica.advance_marker(self.0).await
+    }
+}
+
+/// What was true at the first factor, and must still be true when the login has an effect.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct LoginStart {
+    /// In ticket time.
+    time: WallMs,
+    /// Revocations up to this time came before the login.
+    revocation: WallMs,
+    /// `None` without a password, or if the source does not show changes.
+    pub(in crate::sign_in) password: Option<PasswordVersion>,
+}
+
+impl LoginStart {
+    /// A login whose first factor was just accepted, by a check that began at `time`.
+    pub(in crate::sign_in) fn new(
+        replica: &Replica,
+        user: &str,
+        time: WallMs,
+        password: Option<PasswordVersion>,
+    ) -> Self {
+        // A revocation that arrived during a slow check came after the login began.
+        let revocation = find_revocation(replica, user).min(time + CLOCK_SKEW_MS);
+        Self {
+            time,
+            revocation,
+            password,
+        }
+    }
+
+    /// A login that a node of an earlier release began at `time`.
+    pub(in crate::sign_in) fn from_time(time: WallMs) -> Self {
+        Self {
+            time,
+            revocation: time,
+            password: None,
+        }
+    }
+
+    /// Checks that the login may continue. It asks no other node and no source.
+    pub(super) fn check(self, replica: &Replica, user: &str) -> Result<(), Denial> {
+        let age = replica.now().saturating_sub(self.time);
+        if age >= LOGIN_LIFE_MS || find_revocation(replica, user) > self.revocation {
+            return Err(Denial::LoginRevoked);
+        }
+        Ok(())
+    }
+}
+
+/// The ticket time of the latest revocation that covers a user; 0 if there is none.
+pub(in crate::sign_in) fn find_revocation(replica: &Replica, user: &str) -> WallMs {
+    [
+        Revocation::of_all(),
+        Revocation::of_user(user),
+        Revocation::of_typed_name(user),
+    ]
+    .into_iter()
+    .filter_map(|revocation| replica.read_marker(revocation.0))
+    .max()
+    .unwrap_or(0)
+}

@@ -1,0 +1,289 @@
+//! Stores the state of pending logins, with a limit for each user.
+//!
+//! A state is normally a transient ticket, which survives its node but cannot be removed before it expires. Above the user's
+//! limit, it stays in this node's memory, where it displaces that user's oldest one. So the newest login always works. Any node
+//! can take either kind, once.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use castor_proto::ids::WallMs;
+use castor_proto::ticket::{TicketId, Tst};
+use moka::future::Cache;
+use moka::policy::EvictionPolicy;
+use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
+use tokio::sync::Mutex;
+
+use super::request::RequestContext;
+use castor_cluster::questions::Questions;
+use castor_cluster::tickets::{MARKER_LIFE_MS, Marker, TicketError};
+use castor_util::boxed;
+use castor_util::clock::Rng;
+use castor_util::words::hexadecimal;
+
+/// Most states of one user that a node replicates, and most that it keeps locally.
+const USER_STATES_MAX: usize = 32;
+/// The same in bytes.
+const USER_BYTES_MAX: usize = 128 << 10;
+/// Most users whose states a node counts.
+const USERS_MAX: u64 = 100_000;
+/// Most bytes of all local states.
+const LOCAL_BYTES_MAX: u64 = 32 << 20;
+/// No page stays valid for longer.
+const LIFE_MAX: Duration = Duration::from_secs(20 * 60);
+const LOCAL_PREFIX: &str = "TST-local-";
+/// The subject of the request for another node's local state.
+const ABOUT: &str = "pending-login";
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The pending logins that this node has stored.
+pub struct PendingLogins {
+    users: Cache<String, Arc<Mutex<UserStates>>>,
+    local: Cache<String, String>,
+    questions: Option<Questions>,
+    witness: Witness,
+    kept_locally: IntCounter,
+    evicted: IntCounter,
+}
+
+/// Names a marker that only one process writes. If all nodes restart, it is lost together with the revocations.
+#[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
+pub(super) struct Witness(u64);
+
+/// The page at which a login waits.
+#[derive(Clone, Copy)]
+pub(super) enum PendingKind {
+    Factor,
+    Interrupt,
+}
+
+#[derive(Default)]
+struct UserStates {
+    /// The expiry of each ticket.
+    replicated: Quota<WallMs>,
+    /// The id of each local state.
+    local: Quota<String>,
+}
+
+/// Items with their sizes in bytes, oldest first.
+#[derive(Default)]
+struct Quota<T>(VecDeque<(T, usize)>);
+
+impl std::fmt::Debug for PendingLogins {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PendingLogins")
+    }
+}
+
+impl PendingLogins {
+    /// Registers the metric, and answers other nodes' requests for local states.
+    ///
+    /// # Errors
+    /// The metric is registered already.
+    pub fn register(
+        registry: &Registry,
+        questions: Option<Questions>,
+        rng: &Rng,
+    ) -> prometheus::Result<Self> {
+        let limited = IntCounterVec::new(
+            Opts::new(
+                "castor_tickets_pending_login_limit_total",
+                "Pending logins above the per-user limit: `local` if kept on one node only, `evicted` if ended for a newer one.",
+            ),
+            &["outcome"],
+        )?;
+        registry.register(Box::new(limited.clone()))?;
+        let local: Cache<String, String> = Cache::builder()
+            .eviction_policy(EvictionPolicy::lru())
+            .weigher(|_, text: &String| u32::try_from(text.len()).unwrap_or(u32::MAX))
+            .max_capacity(LOCAL_BYTES_MAX)
+            .time_to_live(LIFE_MAX)
+            .build();
+        if let Some(questions) = &questions {
+            let local = local.clone();
+            questions.answer(ABOUT, move |_, id: String| {
+                let local = local.clone();
+                async move { local.remove(&id).await }
+            });
+        }
+        Ok(Self {
+            users: Cache::builder()
+                .eviction_policy(EvictionPolicy::lru())
+                .max_capacity(USERS_MAX)
+                .time_to_idle(LIFE_MAX)
+                .build(),
+            local,
+            questions,
+            witness: Witness(u64::from_le_bytes(rng.bytes())),
+            kept_locally: limited.with_label_values(&["local"]),
+            evicted: limited.with_label_values(&["evicted"]),
+        })
+    }
+
+    async fn store_locally(&self, quota: &mut Quota<String>, id: &str, text: String) {
+        quota.0.retain(|(id, _)| self.local.contains_key(id));
+        while !quota.has_room(text.len())
+            && let Some((oldest, _)) = quota.0.pop_front()
+        {
+            self.local.invalidate(&oldest).await;
+            self.evicted.inc();
+        }
+        quota.0.push_back((id.to_owned(), text.len()));
+        self.local.insert(id.to_owned(), text).await;
+        self.kept_locally.inc();
+    }
+
+    async fn take_local(&self, id: String) -> Option<String> {
+        if let Some(text) = self.local.remove(&id).await {
+            return Some(text);
+        }
+        let answers = self
+            .questions
+            .as_ref()?
+            .ask_all::<Option<String>>(ABOUT, &id, ASK_TIMEOUT)
+            .await;
+        answers.into_values().find_map(|answer| answer.ok()?)
+    }
+}
+
+impl RequestContext<'_> {
+    /// Stores the state of a user's login, and returns its id. The caller checks `deadline` again when it takes the state.
+    #[boxed]
+    pub(super) async fn store_pending(
+        &self,
+        kind: PendingKind,
+        user: &str,
+        text: String,
+        deadline: WallMs,
+    ) -> Result<String, TicketError> {
+        let (pending, tickets) = (&self.sso.pending, &self.sso.tickets);
+        let now = tickets.now();
+        // Not zero, so that the next request finds out that it is too late.
+        let life_ms = deadline.saturating_sub(now).max(1_000);
+        let states = pending
+            .users
+            .entry_by_ref(user)
+            .or_default()
+            .await
+            .into_value();
+        if states
+            .lock()
+            .await
+            .reserve_ticket(text.len(), now..now + life_ms)
+        {
+            match tickets
+                .keep(kind.to_ticket(text.clone()), Duration::from_millis(life_ms))
+                .await
+            {
+                // Otherwise a user with many attributes could never log in.
+                Err(TicketError::TooLarge) => {}
+                kept => return Ok(kept?.as_str().to_owned()),
+            }
+        }
+        let id = format!("{LOCAL_PREFIX}{}", hexadecimal(&self.sso.rng.bytes::<16>()));
+        pending
+            .store_locally(
+                &mut states.lock().await.local,
+                &kind.to_local_key(&id),
+                text,
+            )
+            .await;
+        Ok(id)
+    }
+
+    /// Consumes a stored state, like [`Self::take_state`].
+    #[boxed]
+    pub(super) async fn take_pending(
+        &self,
+        kind: PendingKind,
+        id: &str,
+    ) -> Result<Option<String>, TicketError> {
+        if id
+            .strip_prefix(LOCAL_PREFIX)
+            .is_some_and(|digits| digits.len() == 32)
+        {
+            return Ok(self.sso.pending.take_local(kind.to_local_key(id)).await);
+        }
+        let Ok(id) = TicketId::parse(id) else {
+            return Ok(None);
+        };
+        let claimant = match kind {
+            PendingKind::Factor => "",
+            // Only a request that a proxy sends again has the same id, and gets the state a second time.
+            PendingKind::Interrupt => &self.client.request_id,
+        };
+        let state = self
+            .take_state(&id, claimant)
+            .await?
+            .filter(|state| state.subject == kind.subject());
+        Ok(state
+            .and_then(|state| state.properties.into_iter().next())
+            .map(|(_, text)| text))
+    }
+
+    /// A witness for a sealed login, which would otherwise outlive its revocation. It costs one write in an hour.
+    #[boxed]
+    pub(super) async fn renew_witness(&self) -> Option<Witness> {
+        let (witness, tickets) = (self.sso.pending.witness, &self.sso.tickets);
+        let written = tickets.read_marker(witness.marker());
+        if written.is_none_or(|time| time + MARKER_LIFE_MS / 2 < tickets.now()) {
+            tickets.advance_marker(witness.marker()).await.ok()?;
+        }
+        Some(witness)
+    }
+
+    /// Whether the cluster has kept its state since the witness was written.
+    pub(super) fn has_witness(&self, witness: Witness) -> bool {
+        self.sso.tickets.read_marker(witness.marker()).is_some()
+    }
+}
+
+impl Witness {
+    fn marker(self) -> Marker {
+        Marker::new("witness", &self.0.to_le_bytes())
+    }
+}
+
+impl PendingKind {
+    fn subject(self) -> &'static str {
+        match self {
+            Self::Factor => "second factor",
+            Self::Interrupt => "interrupt",
+        }
+    }
+
+    fn to_ticket(self, text: String) -> Tst {
+        let property = match self {
+            Self::Factor => "attempt",
+            Self::Interrupt => "interrupt",
+        };
+        Tst {
+            subject: self.subject().to_owned(),
+            properties: vec![(property.to_owned(), text)],
+        }
+    }
+
+    fn to_local_key(self, id: &str) -> String {
+        format!("{} {id}", self.subject())
+    }
+}
+
+impl UserStates {
+    /// Counts a new ticket if there is room. A consumed ticket counts too, because it stays in memory until it expires.
+    fn reserve_ticket(&mut self, bytes: usize, life: std::ops::Range<WallMs>) -> bool {
+        self.replicated.0.retain(|(expiry, _)| *expiry > life.start);
+        let has_room = self.replicated.has_room(bytes);
+        if has_room {
+            self.replicated.0.push_back((life.end, bytes));
+        }
+        has_room
+    }
+}
+
+impl<T> Quota<T> {
+    fn has_room(&self, bytes: usize) -> bool {
+        let used: usize = self.0.iter().map(|(_, bytes)| bytes).sum();
+        self.0.len() < USER_STATES_MAX && used + bytes <= USER_BYTES_MAX
+    }
+}
