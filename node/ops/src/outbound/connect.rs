@@ -58,7 +58,9 @@ pub(super) async fn find(
     resolver: &Resolver,
 ) -> Result<(Vec<SocketAddr>, bool), CallError> {
     let limit = config.connect_timeout.0;
-    let direct = config.no_proxy.iter().any(|host| host.covers(&target.host));
+    // *Security*: passwords and secrets may use plain HTTP on loopback only because they stay on this host.
+    let direct = (!target.tls && target.is_loopback())
+        || config.no_proxy.iter().any(|host| host.covers(&target.host));
     match config.proxy.as_ref().filter(|_| !direct) {
         None => {
             let found = resolver.resolve(&target.host, target.port, limit).await?;

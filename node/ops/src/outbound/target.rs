@@ -1,5 +1,7 @@
 //! The URL of a call. It is parsed once, so that the checked URL is also the one that is called.
 
+use std::net::IpAddr;
+
 use http::Uri;
 
 use super::CallError;
@@ -97,6 +99,14 @@ impl Target {
     /// The host, in lower case.
     pub fn host(&self) -> &str {
         &self.host
+    }
+
+    /// Whether the host is `localhost` or a loopback address.
+    pub(super) fn is_loopback(&self) -> bool {
+        let address = self.host.parse::<IpAddr>();
+        address.map_or(self.host == "localhost", |ip| {
+            ip.to_canonical().is_loopback()
+        })
     }
 
     /// Host and port as in a `CONNECT` line.

@@ -507,6 +507,38 @@ async fn a_proxy_is_asked_for_a_tunnel_and_tls_is_still_the_applications() {
 }
 
 #[tokio::test]
+async fn plain_http_to_loopback_and_hosts_in_no_proxy_bypass_the_proxy() {
+    let authority = Authority::new();
+    let (secure, _reads) = tls_peer(authority.acceptor("localhost")).await;
+    let (plain, file) = (always(OK).await, ca_file(&authority));
+    let (proxy, mut heads) = proxy(secure).await;
+    for (url, no_proxy) in [
+        (format!("http://{plain}/"), vec![]),
+        (format!("http://localhost:{}/", plain.port()), vec![]),
+        (
+            format!("https://localhost:{}/", secure.port()),
+            vec!["localhost"],
+        ),
+    ] {
+        let (outbound, _) = outbound_with(Some(file.path()), |config| {
+            config.outbound.proxy =
+                Option::from_toml(&format!("http://{proxy}").into(), Path::new("")).unwrap();
+            config.outbound.no_proxy = Vec::from_toml(&no_proxy.into(), Path::new("")).unwrap();
+        });
+        assert_eq!(outbound.call(call(&url)).await.unwrap().body, "ok");
+        let public = OutboundRequest {
+            reach: Reach::Public,
+            ..call(&url)
+        };
+        assert!(
+            matches!(outbound.call(public).await, Err(CallError::Private(_))),
+            "{url}"
+        );
+        assert!(heads.try_recv().is_err(), "{url}");
+    }
+}
+
+#[tokio::test]
 async fn a_proxy_that_refuses_is_told() {
     let refusing = always("HTTP/1.1 403 Forbidden\r\n\r\n").await;
     let (outbound, _) = outbound_with(None, |config| {
