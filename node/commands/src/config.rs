@@ -36,7 +36,9 @@ enum ConfigCommand {
     #[command(
         after_help = "Examples:\n  castor config show | grep -v default\n  castor config show --running\n\n\
         Without --running, the command reads the file as a node does at startup. With --running, \
-        it queries the local node, so the output includes the cluster-wide settings."
+        it queries the local node, so the output includes the cluster-wide settings.\n\n\
+        Passwords and parameter values are hidden in the URLs that Castor connects to. A secret in \
+        the path of a URL or in an SQL query is not recognized."
     )]
     Show {
         #[command(flatten)]

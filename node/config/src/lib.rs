@@ -28,6 +28,7 @@ mod ops;
 mod outbound;
 mod passkeys;
 pub mod pem;
+pub mod redaction;
 pub mod reference;
 mod saml;
 pub mod schema;

@@ -7,13 +7,14 @@ use std::fmt::Write as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::redaction::{HIDDEN, redact_value};
 use super::schema::{Change, KeySpec, Resolved};
 use super::sections;
 use super::source::Origin;
 use castor_util::clock::stamp;
 
-/// Stands for a secret.
-const HIDDEN: &str = "***";
+/// Sections whose URLs Castor gives to browsers or services, so that they have no secrets.
+const PUBLISHED: [&str; 4] = ["federation.", "logout.", "saml.", "web."];
 
 /// The reference as an annotated TOML file: every key with its default, commented out.
 pub fn as_toml() -> String {
@@ -142,11 +143,7 @@ impl Shown {
     }
 
     fn of(item: &Resolved) -> Self {
-        let value = match (&item.value, item.secret) {
-            (Some(_), true) => HIDDEN.into(),
-            (Some(value), false) => serde_json::to_value(value).unwrap_or_default(),
-            (None, _) => Value::Null,
-        };
+        let value = serde_json::to_value(redact(item)).unwrap_or_default();
         let (who, when) = match &item.origin {
             Origin::Cluster { who, when } => (Some(who.clone()), Some(stamp(*when))),
             _ => (None, None),
@@ -176,11 +173,26 @@ impl Shown {
 }
 
 fn shown(item: &Resolved) -> String {
-    match (&item.value, item.secret) {
-        (Some(_), true) => HIDDEN.to_owned(),
-        (Some(value), false) => value.to_string(),
-        (None, _) => "unset".to_owned(),
+    match redact(item) {
+        Some(_) if item.secret => HIDDEN.to_owned(),
+        Some(value) => value.to_string(),
+        None => "unset".to_owned(),
     }
+}
+
+/// The value of a setting without its secrets.
+fn redact(item: &Resolved) -> Option<toml::Value> {
+    let value = item.value.as_ref()?;
+    Some(if item.secret {
+        HIDDEN.into()
+    } else if PUBLISHED
+        .iter()
+        .any(|section| item.key.starts_with(section))
+    {
+        value.clone()
+    } else {
+        redact_value(value)
+    })
 }
 
 fn facts(key: &KeySpec) -> String {

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use super::redaction::{redact_message, redact_value};
 use super::source::{Entry, Origin, Raw};
 use super::value::Value;
 
@@ -275,6 +276,7 @@ impl<'a> Reader<'a> {
 
     /// Notes a problem of `key`, with the place where its value comes from.
     pub fn note(&mut self, origin: &Origin, key: &str, says: &str) {
+        let says = redact_message(says);
         // A missing key has to be added to the file.
         let place = match (origin, self.place) {
             (Origin::Default, Some(file)) => format!("{}: ", file.display()),
@@ -314,7 +316,7 @@ fn within<T: Value>(parsed: &T, low: &str, high: &str) -> bool {
 /// How a message describes the value that was found: its kind, and the value itself when it is
 /// short.
 fn describe_found(value: &toml::Value) -> String {
-    let shown = value.to_string();
+    let shown = redact_value(value).to_string();
     let kind = match value {
         toml::Value::String(_) => "",
         toml::Value::Integer(_) => "integer ",

@@ -291,6 +291,43 @@ fn a_secret_on_the_command_line_is_refused_and_not_repeated() {
 }
 
 #[test]
+fn secrets_inside_urls_and_tables_are_neither_shown_nor_quoted_in_errors() {
+    let text = r#"
+        http.public_url = "https://sso.example.edu/cas"
+        web.help.password = "https://id.example.edu/?page=reset"
+        hook = { url = "https://hook.example.edu/?code=s3cret", secret = "s3cret-0123456789" }
+        [authn]
+        rest.url = "https://id.example.edu/?api_key=s3cret"
+        sql = [{ url = "postgresql://castor:s3cret@db/a", query = "SELECT {user}" }]
+        attributes = [{ name = "hr", url = "host=db password=s3cret", query = "SELECT {user}" }]
+        [[authn.upstream]]
+        name = "partner"
+        user = "sub"
+        user_pattern = ".+"
+        account = "required"
+        oidc = { issuer = "https://idp.example.edu", client_id = "a", client_secret_file = "a", parameters = { apiKey = "s3cret" } }
+    "#;
+    let resolved = load_with(text, &[], &[]).unwrap().resolved;
+    let json = serde_json::to_string(&reference::Shown::all(&resolved)).unwrap();
+    for shown in [reference::show(&resolved), json] {
+        assert!(!shown.contains("s3cret"), "{shown}");
+        assert!(
+            shown.contains("castor:***@db/a") && shown.contains("page=reset"),
+            "{shown}"
+        );
+    }
+    for wrong in [
+        text.replace("//idp.", "//a:my s3cret@idp.").as_str(),
+        "authn.ldap = [{ urls = ['ldaps://a:s3cret@ldap'], base = 'dc=a' }]",
+        "authn.ldap = [{ urls = 'ldaps://a:s3cret@ldap', base = 'dc=a' }]",
+        "outbound.proxy = ['http://a:s3cret@proxy:3128']",
+    ] {
+        let says = problems(wrong).concat();
+        assert!(!says.contains("s3cret"), "{says}");
+    }
+}
+
+#[test]
 fn a_secret_comes_from_its_file_and_is_never_shown() {
     let secret = "0123456789abcdef0123";
     let dir = tempfile::tempdir().unwrap();

@@ -1,0 +1,140 @@
+//! Hides secrets inside settings that are not secret as a whole, such as a password or an API key in a URL.
+//!
+//! It also handles malformed URLs, which a parser would refuse. It cannot recognize a secret in the path of a URL or in an SQL query.
+
+use regex::{Captures, Regex};
+use toml::Value;
+
+/// Stands for a secret.
+pub(crate) const HIDDEN: &str = "***";
+
+/// Characters that begin a parameter of a URL. JDBC uses the semicolon.
+const SEPARATORS: [char; 3] = ['?', '&', ';'];
+/// URL parameters of databases and IdPs that are shown. Any other may be an API key.
+const PUBLIC_PARAMETERS: [&str; 9] = [
+    "appid", "charset", "host", "idpid", "options", "socket", "ssl-mode", "sslmode", "timezone",
+];
+/// Parts of the names of secrets in a table whose keys the operator chooses.
+const SECRET_WORDS: [&str; 6] = [
+    "assertion",
+    "authorization",
+    "key",
+    "pass",
+    "secret",
+    "token",
+];
+
+/// Hides the secrets in a value, at any depth of lists and tables.
+pub(crate) fn redact_value(value: &Value) -> Value {
+    match value {
+        Value::String(text) => redact_url(text).into(),
+        Value::Array(items) => Value::Array(items.iter().map(redact_value).collect()),
+        Value::Table(table) => {
+            let entries = table
+                .iter()
+                .map(|(key, value)| (key.clone(), redact_entry(key, value)));
+            Value::Table(entries.collect())
+        }
+        other => other.clone(),
+    }
+}
+
+/// Hides the secrets in the URLs that a message quotes.
+pub(crate) fn redact_message(message: &str) -> String {
+    let Ok(urls) = Regex::new(r#""(?<quoted>[\w:]+://(?:\\.|[^"\\])*)"|(?<bare>\w+://\S+)"#) else {
+        return HIDDEN.to_owned();
+    };
+    let redact = |found: &Captures<'_>| match found.name("quoted") {
+        Some(url) => format!("\"{}\"", redact_url(url.as_str())),
+        None => redact_url(found.name("bare").map_or("", |url| url.as_str())),
+    };
+    urls.replace_all(message, redact).into_owned()
+}
+
+/// Hides the password and the parameter values of a URL. Other text is unchanged.
+pub fn redact_url(url: &str) -> String {
+    let Some((scheme, rest)) = url
+        .split_once("://")
+        .filter(|(scheme, _)| !scheme.trim().contains(' '))
+    else {
+        return url.to_owned();
+    };
+    // The last `@` ends the account, because a password may contain any character.
+    let rest = match rest.rsplit_once('@') {
+        Some((account, place)) => match account.split_once(':') {
+            // The `@` may also be inside a secret parameter.
+            Some((user, _)) if account.contains(SEPARATORS) => format!("{user}:{HIDDEN}"),
+            Some((user, _)) => format!("{user}:{HIDDEN}@{place}"),
+            // In HTTP, a user name without a password is usually a token.
+            None if scheme.starts_with("http") && !account.contains(['/', '?']) => {
+                format!("{HIDDEN}@{place}")
+            }
+            None => rest.to_owned(),
+        },
+        None => rest.to_owned(),
+    };
+    let mut parts = rest.split(SEPARATORS);
+    let mut shown = format!("{scheme}://{}", parts.next().unwrap_or_default());
+    for (separator, parameter) in rest.matches(SEPARATORS).zip(parts) {
+        shown.push_str(separator);
+        match parameter.split_once('=') {
+            Some((name, _)) if PUBLIC_PARAMETERS.contains(&name) => shown.push_str(parameter),
+            // A key in base64 without a name ends with `=`.
+            None | Some((_, "" | "=")) => shown.push_str(HIDDEN),
+            Some((name, _)) => shown.extend([name, "=", HIDDEN]),
+        }
+    }
+    shown
+}
+
+fn redact_entry(key: &str, value: &Value) -> Value {
+    match (key, value) {
+        // A connection string in another syntax, such as `host=db password=…`.
+        ("url", Value::String(text)) if !text.contains("://") => HIDDEN.into(),
+        ("parameters", Value::Table(table)) => {
+            let mut table = table.clone();
+            for (name, value) in &mut table {
+                let name = name.to_ascii_lowercase();
+                if SECRET_WORDS.iter().any(|word| name.contains(word)) {
+                    *value = HIDDEN.into();
+                }
+            }
+            redact_value(&table.into())
+        }
+        _ => redact_value(value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_keeps_everything_but_its_secrets() {
+        for (url, shown) in [
+            (
+                "mysql://u@db:3306/a?sslmode=require",
+                "mysql://u@db:3306/a?sslmode=require",
+            ),
+            ("mysql://u:p@s/s #@db/a", "mysql://u:***@db/a"),
+            ("mysql://u:pa?ss@db/a", "mysql://u:***"),
+            ("mysql://u@db:3306/a?password=p@ss", "mysql://u@db:***"),
+            (
+                "mysql://u@db/a?password=p:a@ss",
+                "mysql://u@db/a?password=***",
+            ),
+            ("jdbc:mysql://db/a;PWD=pass", "jdbc:mysql://db/a;PWD=***"),
+            ("https://token@a.example/", "https://***@a.example/"),
+            (
+                "https://a.example/?code=1&a2V5cw==",
+                "https://a.example/?code=***&***",
+            ),
+            (
+                "SELECT 'https://a.example/?u=' || uid",
+                "SELECT 'https://a.example/?u=' || uid",
+            ),
+        ] {
+            assert_eq!(redact_url(url), shown);
+        }
+    }
+}
