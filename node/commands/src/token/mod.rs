@@ -5,6 +5,7 @@
 
 mod format;
 mod join;
+mod secrets;
 #[cfg(test)]
 mod tests;
 
@@ -120,6 +121,12 @@ pub(super) fn run(args: &TokenArgs) -> Done {
 fn create(args: &NewArgs, now: u64, rng: &Rng) -> Result<Token, Failure> {
     let files = args.files.as_deref().map(read_files).transpose();
     let files = files.map_err(|error| Failure::Usage(format!("{error:#}")))?;
+    let refuse = |file: secrets::SecretFile| Failure::Usage(file.to_string());
+    if let (Some(dir), Some(files)) = (&args.dir, &files) {
+        // A refusal must come before the token is recorded in the directory.
+        let (_, cas, _) = read_cluster(dir)?;
+        secrets::check_files(files, &cas).map_err(refuse)?;
+    }
     let mut token = match (&args.dir, &args.token_file, &args.node) {
         (Some(dir), _, Some(node)) => create_for_node(dir, node, now)?,
         (Some(dir), _, None) => create_for_existing(dir, now, rng)?,
@@ -140,6 +147,7 @@ fn create(args: &NewArgs, now: u64, rng: &Rng) -> Result<Token, Failure> {
         token.seeds.clone_from(&args.seed);
     }
     token.files = files.unwrap_or(token.files);
+    secrets::check_files(&token.files, &token.trusted()).map_err(refuse)?;
     Ok(token)
 }
 

@@ -60,6 +60,91 @@ fn neighbouring_steps_of_a_replacement_trust_each_other_and_the_last_shares_noth
     assert_eq!(shares(&steps[3], &steps[0]), [false, false]);
 }
 
+fn new_args() -> NewArgs {
+    NewArgs {
+        cluster: "test".to_owned(),
+        dir: None,
+        token_file: None,
+        node: None,
+        seed: Vec::new(),
+        files: None,
+    }
+}
+
+#[test]
+fn a_token_for_one_node_carries_no_other_credential_of_the_cluster() {
+    use base64::Engine as _;
+    let mut signing = token();
+    let line = signing.format().unwrap().to_string();
+    let Identity::Signer { ca, .. } = signing.identity.clone() else {
+        panic!("a signing token")
+    };
+    let other = signing
+        .credential_for(&node_name("cas1").unwrap(), NOW)
+        .unwrap();
+    let https_key = rcgen::KeyPair::generate().unwrap().serialize_pem();
+    let (common, token_file) = (
+        tempfile::tempdir().unwrap(),
+        tempfile::NamedTempFile::new().unwrap(),
+    );
+    for (content, is_refused) in [
+        (line.clone(), true),
+        (format!("TOKEN={}\n  {}", &line[..10], &line[10..]), true),
+        (
+            base64::engine::general_purpose::STANDARD.encode(&line),
+            true,
+        ),
+        (format!("{https_key}{}", ca.key), true),
+        (format!("{}{}", other.certificate, other.key), true),
+        (format!("{}{https_key}", ca.certificate), false),
+        ("A token begins with castor-token-v1.".to_owned(), false),
+    ] {
+        std::fs::write(common.path().join("notes"), &content).unwrap();
+        signing.files.insert("notes".to_owned(), content.clone());
+        std::fs::write(&token_file, signing.format().unwrap()).unwrap();
+        // Without --files, the new token inherits the files of the signing token.
+        for files in [Some(common.path().to_owned()), None] {
+            let args = NewArgs {
+                token_file: Some(token_file.path().to_owned()),
+                node: node_name("cas4").ok(),
+                files,
+                ..new_args()
+            };
+            match create(&args, NOW, &Rng::system()) {
+                Ok(token) => assert!(!is_refused && token.files["notes"] == content, "{content}"),
+                Err(error) => assert!(
+                    is_refused && format!("{error:?}").contains("notes contains"),
+                    "{error:?}"
+                ),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_refused_file_leaves_the_cluster_without_a_token() {
+    let (dir, ca) = (
+        tempfile::tempdir().unwrap(),
+        create_ca("test", NOW).unwrap(),
+    );
+    for (name, text) in [
+        ("ca.pem", ca.certificate),
+        ("ca.key", ca.key),
+        ("keyring", token().keyring),
+    ] {
+        std::fs::write(dir.path().join(name), text).unwrap();
+    }
+    let args = NewArgs {
+        dir: Some(dir.path().to_owned()),
+        files: Some(dir.path().to_owned()),
+        ..new_args()
+    };
+    assert!(
+        matches!(create(&args, NOW, &Rng::system()), Err(Failure::Usage(says)) if says.contains("ca.key"))
+    );
+    assert!(!dir.path().join(JOIN_KEYRING).exists());
+}
+
 proptest! {
     #[test]
     fn any_text_is_refused_without_a_panic(text in "(castor-token-v1\\.)?\\PC{0,60}") {

@@ -1,0 +1,81 @@
+//! Keeps credentials of the cluster out of a token's files, because `castor join` writes those files to the host.
+//!
+//! Files are recognized by their content. Other secrets, such as an HTTPS key or a database password, are meant for the host.
+
+use std::collections::BTreeMap;
+
+use castor_config::pem::Pem;
+use rcgen::KeyPair;
+
+use crate::pki::cluster_of;
+use crate::renewal::split_certificates;
+
+/// How a token begins: as printed, and in base64 as in a Kubernetes secret.
+const TOKEN_MARKS: [&str; 2] = ["castor-token-v1.eyJ", "Y2FzdG9yLXRva2VuLXYx"];
+
+/// A file that a token must not carry, with its name.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SecretFile {
+    #[error(
+        "the file {0} contains a join token, which every joining host would keep; pass --files a directory without it"
+    )]
+    Token(String),
+    #[error(
+        "the file {0} contains the key of the cluster's CA or of a node, which every joining host would keep; pass --files a directory without it"
+    )]
+    ClusterKey(String),
+}
+
+/// Checks the files for a token of the cluster with these CA certificates.
+pub(super) fn check_files(
+    files: &BTreeMap<String, String>,
+    cas: &[String],
+) -> Result<(), SecretFile> {
+    let certificates = files
+        .values()
+        .chain(cas)
+        .flat_map(|text| split_certificates(text));
+    let cluster_keys: Vec<Vec<u8>> = certificates
+        .filter_map(|pem| read_cluster_key(&pem))
+        .collect();
+    for (name, text) in files {
+        let unwrapped: String = text.split_whitespace().collect();
+        if TOKEN_MARKS.iter().any(|mark| unwrapped.contains(mark)) {
+            return Err(SecretFile::Token(name.clone()));
+        }
+        let blocks = text.split_inclusive("-----END PRIVATE KEY-----");
+        if blocks
+            .filter_map(derive_public_key)
+            .any(|key| cluster_keys.contains(&key))
+        {
+            return Err(SecretFile::ClusterKey(name.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// The public key in the certificate of a cluster's CA or of a node.
+fn read_cluster_key(pem: &str) -> Option<Vec<u8>> {
+    use x509_parser::extensions::GeneralName::DNSName;
+    let der = Pem::parse(pem)
+        .ok()?
+        .certificates()
+        .ok()?
+        .into_iter()
+        .next()?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+    let is_node = certificate
+        .subject_alternative_name()
+        .ok()?
+        .is_some_and(|names| {
+            let mut names = names.value.general_names.iter();
+            names.any(|name| matches!(name, DNSName(name) if name.ends_with(".castor.internal")))
+        });
+    (is_node || cluster_of(pem).is_some())
+        .then(|| certificate.public_key().subject_public_key.data.to_vec())
+}
+
+fn derive_public_key(pem: &str) -> Option<Vec<u8>> {
+    let der = Pem::parse(pem).ok()?.private_key().ok()?;
+    Some(KeyPair::try_from(&der).ok()?.public_key_raw().to_vec())
+}
