@@ -400,7 +400,12 @@ impl Oidc {
             issuer: terms.issuer.as_deref().unwrap_or(&issuer.name),
             subject: &released.subject,
             client_id: id,
-            audiences: &terms.audiences,
+            // *Security*: an API that verifies JWTs could take an ID token with its name for an access token.
+            audiences: if terms.has_jwt_access_tokens {
+                &[]
+            } else {
+                &terms.audiences
+            },
             issued,
             expires: own_end
                 .unwrap_or_else(|| clock::timestamp(context.sso.replica.date(access_ends))),

@@ -86,6 +86,21 @@ async fn an_access_token_is_a_jwt_that_castor_also_accepts_and_revokes() {
 }
 
 #[tokio::test]
+async fn an_id_token_names_no_api_that_verifies_jwts() {
+    for (has_jwts, expected) in [(true, json!("notes")), (false, json!(["notes", ROOMS]))] {
+        let stage =
+            Stage::with_notes(json!({ "jwtAccessToken": has_jwts, "audience": [ROOMS] })).await;
+        let tokens = tokens(&stage, &[("resource", ROOMS)]).await;
+        let claims = jws::verify(
+            text(&tokens, "id_token"),
+            Kind::IdToken,
+            &stage.keys(0).await,
+        );
+        assert_eq!(claims.unwrap().all()["aud"], expected);
+    }
+}
+
+#[tokio::test]
 async fn a_resource_narrows_the_audience_and_never_widens_it() {
     let stage = with_jwts().await;
     let narrow = tokens(&stage, &[("resource", ROOMS)]).await;
