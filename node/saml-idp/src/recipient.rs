@@ -58,17 +58,14 @@ fn is_private_logo(logo: &str, consumer: &str) -> bool {
 
 /// The text in the first of these languages that it has, else in English, else in any.
 pub(crate) fn in_language<'a>(texts: &'a Texts, languages: &[Tag]) -> Option<&'a str> {
-    let tagged = || {
-        texts
-            .iter()
-            .filter_map(|(tag, text)| Some((Tag::parse(tag)?, text)))
-    };
+    let tagged: Vec<_> = texts
+        .iter()
+        .filter_map(|(tag, text)| Some((Tag::parse(tag)?, text)))
+        .collect();
     let english = Tag::parse("en");
-    let found = languages.iter().chain(&english).find_map(|wanted| {
-        let same = tagged().find(|(tag, _)| tag == wanted);
-        same.or_else(|| tagged().find(|(tag, _)| tag.language() == wanted.language()))
-    });
-    let found = found.map(|(_, text)| text);
+    let mut wanted = languages.iter().chain(&english);
+    let found =
+        wanted.find_map(|wanted| wanted.choose(tagged.iter().map(|(tag, text)| (tag, *text))));
     found.or(texts.values().next()).map(String::as_str)
 }
 
@@ -83,6 +80,7 @@ mod tests {
             ("de en", "de-AT en", Some("de")),
             ("pt pt-BR", "pt-br", Some("pt-BR")),
             ("de-CH en-GB", "fr", Some("en-GB")),
+            ("zh zh-HK zh-TW", "zh-Hant-TW", Some("zh-TW")),
             ("fi sv", "", Some("fi")),
             ("", "de", None),
         ] {

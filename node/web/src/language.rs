@@ -2,6 +2,8 @@
 //!
 //! There are no errors: if a request names no available language, the answer is in the default language.
 
+use std::cmp::Reverse;
+
 /// Longest language tag that is read, in bytes; no tag in use is longer.
 const TAG_MAX: usize = 35;
 /// Most entries of `Accept-Language` that are read; browsers send only a few.
@@ -42,6 +44,43 @@ impl Tag {
     /// The language alone: `pt` of `pt-br`.
     pub fn language(&self) -> &str {
         self.0.split('-').next().unwrap_or_default()
+    }
+
+    /// Chooses the offer for this tag, else for a more general one, else for another variant of the language.
+    ///
+    /// In Chinese the script comes first: `zh-HK` prefers `zh-TW` to `zh`.
+    pub fn choose<'a, T>(&self, offers: impl IntoIterator<Item = (&'a Self, T)>) -> Option<T> {
+        let variants = offers
+            .into_iter()
+            .filter(|(tag, _)| tag.language() == self.language());
+        let best = variants.min_by_key(|(tag, _)| {
+            let has_other_script = tag.is_traditional_chinese() != self.is_traditional_chinese();
+            let shared = tag.subtags().filter(|subtag| self.has(subtag)).count();
+            let is_other_variant = shared < tag.subtags().count();
+            (
+                has_other_script,
+                is_other_variant,
+                Reverse(shared),
+                !self.0.starts_with(&tag.0),
+            )
+        });
+        best.map(|(_, offer)| offer)
+    }
+
+    fn is_traditional_chinese(&self) -> bool {
+        self.language() == "zh"
+            && !self.has("hans")
+            && ["hant", "tw", "hk", "mo"]
+                .iter()
+                .any(|subtag| self.has(subtag))
+    }
+
+    fn has(&self, subtag: &str) -> bool {
+        self.subtags().any(|own| own == subtag)
+    }
+
+    fn subtags(&self) -> impl Iterator<Item = &str> {
+        self.0.split('-').skip(1)
     }
 }
 

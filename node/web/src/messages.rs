@@ -194,7 +194,7 @@ impl Messages {
 
     /// Makes a language the default instead of English. Returns whether it is available.
     pub fn set_default(&mut self, tag: &Tag) -> bool {
-        let Some(texts) = self.best(tag).cloned() else {
+        let Some(texts) = tag.choose(&self.languages).cloned() else {
             return false;
         };
         self.default = texts;
@@ -208,24 +208,13 @@ impl Messages {
 
     /// The texts in the first of these languages that is there.
     pub fn first_of(&self, tags: &[Tag]) -> &Texts {
-        let found = tags.iter().find_map(|tag| self.best(tag));
+        let found = tags.iter().find_map(|tag| tag.choose(&self.languages));
         found.unwrap_or(&self.default)
     }
 
     /// The available languages.
     pub fn languages(&self) -> impl Iterator<Item = &Tag> {
         self.languages.keys()
-    }
-
-    /// The texts in a language, in a more general one, or in another variant of it.
-    fn best(&self, tag: &Tag) -> Option<&Texts> {
-        std::iter::successors(Some(tag.clone()), Tag::wider)
-            .find_map(|tag| self.languages.get(&tag))
-            .or_else(|| {
-                let mut languages = self.languages.iter();
-                let found = languages.find(|(have, _)| have.language() == tag.language());
-                found.map(|(_, texts)| texts)
-            })
     }
 }
 
@@ -388,6 +377,32 @@ mod tests {
         write("messages.fr.toml", "");
         assert_eq!(title(&load(), "fr"), "Connexion");
         assert_eq!(title(&load(), "fr-CA"), "Bienvenue");
+    }
+
+    #[test]
+    fn tags_for_traditional_chinese_stand_in_for_each_other() {
+        for own in ["zh-TW", "zh-HK", "zh-Hant", "zh-Hant-TW"] {
+            let dir = tempfile::tempdir().unwrap();
+            std::fs::write(
+                dir.path().join(format!("messages.{own}.toml")),
+                "login_title = '登入'",
+            )
+            .unwrap();
+            std::fs::write(dir.path().join("messages.zh.toml"), "").unwrap();
+            let messages = Messages::load(Some(dir.path())).unwrap();
+            for header in [
+                "zh-Hant-TW",
+                "zh-HK,zh;q=0.9",
+                "zh-TW",
+                "zh-MO",
+                "zh-Hant-CN",
+            ] {
+                assert_eq!(title(&messages, header), "登入", "{own}: {header}");
+            }
+            for header in ["zh", "zh-CN", "zh-SG", "zh-Hans-HK"] {
+                assert_eq!(title(&messages, header), "登录", "{own}: {header}");
+            }
+        }
     }
 
     #[test]
