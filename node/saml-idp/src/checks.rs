@@ -86,9 +86,9 @@ impl Saml {
         } else if !is_served {
             let says = NoEndpoint::Binding.to_string();
             Some((Code::Requester, Detail::UnsupportedBinding, says))
-        } else if format.is_none() {
+        } else if let Err(cause) = &format {
             let wanted = request.name_id_format.as_deref().unwrap_or_default();
-            let says = format!("the NameID format {wanted} is not available for it");
+            let says = format!("the NameID format {wanted} is not available for it: {cause}");
             Some((Code::Requester, Detail::InvalidNameIdPolicy, says))
         } else if contexts.is_none() {
             let classes = request.context.iter().flat_map(|context| &context.classes);

@@ -40,6 +40,21 @@ const IMPOSSIBLE: [&str; 3] = [
     SHIBBOLETH_FORMAT,
 ];
 
+/// Why an SP cannot have the NameID format that it requests.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum FormatError {
+    #[error("Castor does not know this format; set requiredNameIdFormat")]
+    Unknown,
+    #[error(
+        "its metadata lists only the transient format; add this one there, or set requiredNameIdFormat"
+    )]
+    OnlyTransient,
+    #[error(
+        "its definition allows only transient and persistent NameIDs; give it a definition of its own"
+    )]
+    OnlyOpaque,
+}
+
 /// The format that is meant by an older name, or by one with another version of SAML in it. Many products write that.
 fn official(format: &str) -> Option<&'static str> {
     let old = is_same(format, SHIBBOLETH_FORMAT).then_some(TRANSIENT_FORMAT);
@@ -139,9 +154,7 @@ impl Application {
     }
 
     /// The format of the name: the definition decides, then the request, then the metadata.
-    ///
-    /// `None` if the request wants a format that it cannot have.
-    pub(crate) fn name_format(&self, wanted: Option<&str>) -> Option<String> {
+    pub(crate) fn name_format(&self, wanted: Option<&str>) -> Result<String, FormatError> {
         let usual = self.usual_format();
         let is_open = self.terms.name_id.format.is_none();
         // Some services write 2.0 in it.
@@ -162,8 +175,15 @@ impl Application {
         let offered = &self.provider.name_id_formats;
         let needs_none =
             !offered.is_empty() && offered.iter().all(|one| is_same(one, TRANSIENT_FORMAT));
-        let is_possible = chosen == usual || (!needs_none && self.choice().contains(&chosen));
-        is_possible.then(|| chosen.to_owned())
+        if chosen == usual || (!needs_none && self.choice().contains(&chosen)) {
+            Ok(chosen.to_owned())
+        } else if !CHOICE.contains(&chosen) {
+            Err(FormatError::Unknown)
+        } else if self.choice().contains(&chosen) {
+            Err(FormatError::OnlyTransient)
+        } else {
+            Err(FormatError::OnlyOpaque)
+        }
     }
 
     /// The formats that a request may choose.

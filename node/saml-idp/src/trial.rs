@@ -65,7 +65,7 @@ impl Saml {
             UserView::new(&application.registered, user),
             None,
         )?;
-        let mut format = application.name_format(None)?;
+        let mut format = application.name_format(None).ok()?;
         let value = application.lasting_name(&names, &format);
         if value.is_none() {
             TRANSIENT_FORMAT.clone_into(&mut format);

@@ -1,7 +1,7 @@
 //! Metadata that somebody has uploaded for one SAML application. It stands in the definition, as the member `metadata`.
 //!
 //! So every node has it with the definition, and it shares the definition's history, backups and exports. The text stays as
-//! it was published, because its signature covers every byte.
+//! it was published, because its signature covers every byte. Only a group that also has IdPs is reduced to its SP.
 
 use castor_saml::metadata::{self, ServiceProvider, Trust};
 use castor_saml::xml::{self, Element, Limits, Namespace};
@@ -46,18 +46,25 @@ pub enum Unusable {
     Metadata(#[from] metadata::Error),
 }
 
-fn collect<'a>(element: &'a Element, ids: &mut Vec<&'a str>) -> Result<(), metadata::Error> {
+fn find_entities(element: &Element) -> Vec<&Element> {
     if element.is(SPACE, "EntityDescriptor") {
-        ids.push(element.required_attribute("entityID")?);
-        return Ok(());
+        vec![element]
+    } else if element.is(SPACE, "EntitiesDescriptor") {
+        // The parser limits the depth.
+        element.elements().flat_map(find_entities).collect()
+    } else {
+        Vec::new()
     }
-    // The parser limits the depth.
-    let mut inner = element.elements().filter(|one| is_part(one));
-    inner.try_for_each(|one| collect(one, ids))
 }
 
-fn is_part(element: &Element) -> bool {
-    element.is(SPACE, "EntityDescriptor") || element.is(SPACE, "EntitiesDescriptor")
+fn trust_upload(now: Timestamp) -> Trust<'static> {
+    Trust {
+        now,
+        certificates: None,
+        max_validity: None,
+        last: None,
+        by_hand: true,
+    }
 }
 
 /// The entity id in the metadata of one application.
@@ -66,14 +73,20 @@ fn is_part(element: &Element) -> bool {
 /// [`Unusable`], but not because of dates: a definition is the same at all times.
 pub fn entity_id(text: &str) -> Result<String, Unusable> {
     let root = xml::read(xml::decoded(text).as_bytes(), &LIMITS)?;
-    let mut ids = Vec::new();
-    if is_part(&root) {
-        collect(&root, &mut ids)?;
+    let mut entities = find_entities(&root);
+    match entities.len() {
+        0 => return Err(metadata::Error::Kind.into()),
+        1 => {}
+        // Some products export the SP together with its IdP.
+        _ => entities.retain(|entity| !metadata::is_no_service(entity)),
     }
-    match ids.as_slice() {
-        [] => Err(metadata::Error::Kind.into()),
-        [id] => Ok((*id).to_owned()),
-        ids => Err(Unusable::Several(ids.len())),
+    match entities.as_slice() {
+        [] => Err(metadata::Error::Role.into()),
+        [entity] => Ok(entity
+            .required_attribute("entityID")?
+            .trim_ascii()
+            .to_owned()),
+        several => Err(Unusable::Several(several.len())),
     }
 }
 
@@ -83,16 +96,10 @@ pub fn entity_id(text: &str) -> Result<String, Unusable> {
 /// [`Unusable`].
 pub fn read(text: &str, now: Timestamp) -> Result<ServiceProvider, Unusable> {
     entity_id(text)?;
-    let trust = Trust {
-        now,
-        certificates: None,
-        max_validity: None,
-        last: None,
-        by_hand: true,
-    };
+    let trust = trust_upload(now);
     let read = metadata::read(xml::decoded(text).as_bytes(), &trust, |_| true)?;
     let provider = read.entities.into_values().next();
-    Ok(provider.unwrap_or(Err(metadata::Error::Kind))?)
+    Ok(provider.unwrap_or(Err(metadata::Error::Role))?)
 }
 
 /// What an operator should know about metadata that was given by hand, and that can be used all the same.
@@ -164,8 +171,23 @@ pub fn put(document: &mut Json, provider: &ServiceProvider, text: &str) {
         document.insert("serviceId".to_owned(), json!(pattern));
         document.shift_remove("matchingStrategy");
     }
-    // An earlier release reads nothing but UTF-8.
-    document.insert(METADATA.to_owned(), json!(xml::decoded(text)));
+    // An earlier release reads nothing but UTF-8, and only one entity.
+    let text = xml::decoded(text);
+    let text = remove_idps(&text).unwrap_or_else(|| text.into_owned());
+    document.insert(METADATA.to_owned(), json!(text));
+}
+
+/// A group of several entities without those that are no SP; `None` for any other text.
+fn remove_idps(text: &str) -> Option<String> {
+    let root = xml::read(text.as_bytes(), &LIMITS).ok()?;
+    if find_entities(&root).len() < 2 {
+        return None;
+    }
+    // `read` has checked the dates.
+    let trust = trust_upload(Timestamp::MAX);
+    let mut reduced = String::new();
+    metadata::extract(text.as_bytes(), &trust, |part| reduced.push_str(part)).ok()?;
+    Some(reduced)
 }
 
 /// What an application calls itself, in English if it can; otherwise its entity id.
@@ -240,6 +262,18 @@ mod tests {
         assert!(notes[0].contains("ended on 2026-12-20"), "{notes:?}");
         for (text, says) in [
             ("<html><p>Sign in", "not valid SP metadata"),
+            (
+                &format!("This XML file has no style. {one}"),
+                "something precedes",
+            ),
+            (
+                &format!("<!-- a --><?xml version='1.0'?>{one}"),
+                "something precedes",
+            ),
+            (
+                &group(&entity("a", "", "<IDPSSODescriptor/>")),
+                "not a SAML 2 service provider",
+            ),
             ("<html/>", "give SAML 2 metadata"),
             (&group(""), "give SAML 2 metadata"),
             (&group(&format!("{one}{ended}")), "describes 2 entities"),
@@ -247,6 +281,32 @@ mod tests {
         ] {
             let error = read(text, now).unwrap_err().to_string();
             assert!(error.contains(says), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn saved_metadata_with_one_meaning_is_accepted_and_stored_as_one_entity() {
+        let now = "2026-12-21T00:00:00Z".parse().unwrap();
+        let (sp, idp) = (
+            entity("urn:sp", "", ROLE),
+            entity("urn:idp", "", "<IDPSSODescriptor/>"),
+        );
+        for text in [
+            format!("\u{FEFF}\r\n\n <?xml version='1.0' encoding='utf-16'?>{sp}"),
+            entity(" urn:sp\n", "", ROLE),
+            group(&format!("{idp}{sp}")),
+            group(&format!("{}{}", group(&sp), group(&idp))),
+        ] {
+            assert_eq!(entity_id(&text).unwrap(), "urn:sp", "{text}");
+            let mut document = begin(7);
+            put(&mut document, &read(&text, now).unwrap(), &text);
+            let stored = document[METADATA].as_str().unwrap();
+            assert!(
+                stored.starts_with('<') && !stored.contains("urn:idp"),
+                "{stored}"
+            );
+            assert_eq!(read(stored, now).unwrap().entity_id, "urn:sp");
+            assert!(is_for(&document, "urn:sp"));
         }
     }
 

@@ -37,7 +37,7 @@ pub use identity_provider::{
 pub use own_service::OwnService;
 pub use remote_provider::{RemoteProvider, identity_providers};
 pub use service_provider::{EncryptionSupport, RequestedAttribute, ServiceProvider};
-pub use source::{LENGTH_MAX, Metadata, Stamp, Trust, read, read_as};
+pub use source::{LENGTH_MAX, Metadata, Stamp, Trust, is_no_service, read, read_as};
 pub use validity::Validity;
 
 use std::collections::BTreeMap;

@@ -175,7 +175,7 @@ pub(super) fn is_part(element: &Element) -> bool {
 }
 
 /// Whether an entity has other roles than that of a service, such as an identity provider.
-pub(super) fn is_no_service(element: &Element) -> bool {
+pub fn is_no_service(element: &Element) -> bool {
     let is_role = |role: &&Element| {
         role.namespace() == METADATA.uri && role.local_name().ends_with("Descriptor")
     };

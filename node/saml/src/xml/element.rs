@@ -102,7 +102,7 @@ impl Element {
     }
 
     /// The value of an optional attribute without the white space around it. Many products write an empty value for none.
-    pub(crate) fn value(&self, name: &str) -> Option<&str> {
+    pub fn value(&self, name: &str) -> Option<&str> {
         let value = self.attribute(name)?.trim_matches(SPACE);
         (!value.is_empty()).then_some(value)
     }

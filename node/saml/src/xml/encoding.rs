@@ -7,6 +7,7 @@ use encoding_rs::mem::decode_latin1;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 use super::Error;
+use super::characters::SPACE;
 
 /// So much of a document may be its declaration, in bytes.
 const DECLARATION_MAX: usize = 256;
@@ -45,6 +46,13 @@ fn strictly<'a>(encoding: &'static Encoding, document: &'a [u8]) -> Option<Cow<'
 /// A document that was decoded before, whatever it declares.
 pub fn decoded(text: &str) -> Cow<'_, str> {
     let text = text.strip_prefix('\u{FEFF}').unwrap_or(text);
+    // Templates and editors leave blank lines before the declaration. No signature covers them.
+    let trimmed = text.trim_start_matches(|c| SPACE.contains(&c) || c == '\u{FEFF}');
+    let text = if trimmed.starts_with("<?xml") {
+        trimmed
+    } else {
+        text
+    };
     let name = declared(text.as_bytes());
     let name = name.filter(|name| {
         let name = text.get(name.clone());
@@ -62,13 +70,13 @@ pub fn decoded(text: &str) -> Cow<'_, str> {
 
 /// Where the name of the encoding stands, in a text that agrees with ASCII.
 fn declared(document: &[u8]) -> Option<Range<usize>> {
-    // A mark of the encoding may stand before it.
-    let start = if document.starts_with(b"\xEF\xBB\xBF") {
-        3
-    } else {
-        0
-    };
-    let rest = document.get(start..)?.strip_prefix(b"<?xml")?;
+    // A mark of the encoding and blank lines may stand before it.
+    let rest = document
+        .strip_prefix(b"\xEF\xBB\xBF")
+        .unwrap_or(document)
+        .trim_ascii_start();
+    let start = document.len() - rest.len();
+    let rest = rest.strip_prefix(b"<?xml")?;
     let mut pairs = rest.windows(2).take(DECLARATION_MAX);
     let end = pairs.position(|two| two == b"?>")?;
     let inside = std::str::from_utf8(rest.get(..end)?).ok()?;
@@ -102,7 +110,16 @@ mod tests {
         let by_windows = of("windows-1250");
         let by_windows: Vec<u8> = by_windows.chars().map(|c| c as u8).collect();
         let wrongly_named = of("utf-16").into_bytes();
-        for document in [narrow, little, big, marked, by_windows, wrongly_named] {
+        let indented = [b"\r\n\n  ".as_slice(), &narrow].concat();
+        for document in [
+            indented,
+            narrow,
+            little,
+            big,
+            marked,
+            by_windows,
+            wrongly_named,
+        ] {
             assert_eq!(decode(&document).as_deref(), Ok(&*of("UTF-8")));
         }
         let university = "<?xml version='1.0' encoding='Shift_JIS'?><a>大学</a>";

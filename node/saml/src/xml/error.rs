@@ -33,6 +33,8 @@ pub enum Error {
     RepeatedAttribute,
     #[error("the XML has no element")]
     NoRoot,
+    #[error("something precedes the XML declaration or the root element; remove it")]
+    Leading,
     #[error("something follows the root element")]
     Trailing,
     #[error("{parent} has no {name}")]

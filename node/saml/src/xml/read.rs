@@ -103,19 +103,20 @@ impl<'a> Tree<'a> {
                 Ok(())
             }
             Event::Text(text) if text.contains("]]>") => Err(malformed(at)),
-            Event::Text(text) => self.text(&text.xml10_content(), at),
+            Event::Text(text) => self.text(&text.xml10_content()),
             Event::CData(text) if self.open.is_empty() => {
                 drop(text);
-                Err(self.outside(at))
+                Err(self.outside())
             }
-            Event::CData(text) => self.text(&text.xml10_content(), at),
+            Event::CData(text) => self.text(&text.xml10_content()),
             Event::GeneralRef(entity) if self.open.is_empty() => {
                 drop(entity);
-                Err(self.outside(at))
+                Err(self.outside())
             }
-            Event::GeneralRef(entity) => self.text(&resolve(&entity)?, at),
+            Event::GeneralRef(entity) => self.text(&resolve(&entity)?),
             Event::Comment(text) => self.comment(&text.xml10_content()),
             Event::Decl(declaration) if at == 0 => check_declaration(&declaration),
+            Event::Decl(_) if self.open.is_empty() => Err(self.outside()),
             Event::Decl(_) => Err(malformed(at)),
             Event::PI(text) if self.open.is_empty() && self.root.is_none() => {
                 self.instruction(&text);
@@ -128,10 +129,10 @@ impl<'a> Tree<'a> {
     }
 
     /// Adds text to what the innermost open element has.
-    fn text(&mut self, text: &str, at: u64) -> Result<(), Error> {
+    fn text(&mut self, text: &str) -> Result<(), Error> {
         let Some(element) = self.open.last_mut() else {
             let blank = text.chars().all(|c| SPACE.contains(&c));
-            return if blank { Ok(()) } else { Err(self.outside(at)) };
+            return if blank { Ok(()) } else { Err(self.outside()) };
         };
         if text.is_empty() {
             return Ok(());
@@ -170,10 +171,10 @@ impl<'a> Tree<'a> {
         self.prolog.extend(["<?", target, space, &data, "?>\n"]);
     }
 
-    fn outside(&self, at: u64) -> Error {
+    fn outside(&self) -> Error {
         match self.root {
             Some(_) => Error::Trailing,
-            None => malformed(at),
+            None => Error::Leading,
         }
     }
 

@@ -56,7 +56,6 @@ fn text_that_is_not_well_formed_is_refused() {
         "<a>]]></a>",
         "text<a/>",
         "<![CDATA[ ]]><a/>",
-        " <?xml version='1.0'?><a/>",
         "<a><?xml version='1.0'?></a>",
         "&#32;<a/>",
         "<a x:y:z='' xmlns:x='u'/>",

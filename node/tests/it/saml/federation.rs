@@ -147,6 +147,37 @@ async fn older_names_of_formats_are_understood() {
 }
 
 #[tokio::test]
+async fn the_email_format_with_2_0_is_served_or_the_refusal_names_its_cause() {
+    let opaque = format!(
+        r#"{POLICY}, "usernameAttributeProvider": {{"@class": "AnonymousRegisteredServiceUsernameAttributeProvider",
+        "persistentIdGenerator": {{"@class": "ShibbolethCompatiblePersistentIdGenerator", "salt": "0123456789abcdef"}}}}"#
+    );
+    let misspelled = MAIL.replace("1.1", "2.0");
+    let asked = AuthnRequest {
+        name_id_format: Some(misspelled.clone()),
+        ..request()
+    };
+    for (listed, fields, expected) in [
+        (MAIL, "", Ok(MAIL)),
+        (PERSISTENT, "", Ok(MAIL)),
+        (misspelled.as_str(), "", Ok(misspelled.as_str())),
+        (TRANSIENT, "", Err("lists only the transient format")),
+        (MAIL, &opaque, Err("allows only transient and persistent")),
+    ] {
+        let listed = format!("<NameIDFormat>{listed}</NameIDFormat>");
+        let stage = Stage::of(&metadata(WIKI, &listed), fields, vec![]).await;
+        let response = answer_to(&stage, &asked).await;
+        match expected {
+            Ok(format) => assert_eq!(name_id(&response).attribute("Format"), Some(format)),
+            Err(cause) => assert!(
+                format!("{:?}", stage.cluster.audit(0)).contains(cause),
+                "{cause}"
+            ),
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_trial_warns_of_an_unencrypted_assertion() {
     let old = "<EncryptionMethod Algorithm='http://www.w3.org/2001/04/xmlenc#tripledes-cbc'/></KeyDescriptor>";
     let metadata = metadata(WIKI, "").replace("</KeyDescriptor>", old);

@@ -28,7 +28,7 @@ impl Entity {
     }
 
     pub(super) fn id(&self) -> &str {
-        self.0.attribute("entityID").unwrap_or_default()
+        self.0.value("entityID").unwrap_or_default()
     }
 
     pub(super) fn error_url(&self) -> Option<&str> {
