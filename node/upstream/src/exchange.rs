@@ -208,6 +208,7 @@ impl Cause {
             detail: harmless(&detail.to_string(), 2 * WORDS_MAX),
             shown: None,
             user: None,
+            may_be_timeout: false,
         }
     }
 }
@@ -223,6 +224,8 @@ pub struct Failure {
     pub shown: Option<String>,
     /// The name that came, for the page and the audit log.
     pub user: Option<String>,
+    /// The IdP may have refused only because its page was open too long, so one more attempt can succeed.
+    pub may_be_timeout: bool,
 }
 
 impl Failure {

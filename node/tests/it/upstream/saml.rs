@@ -6,8 +6,8 @@ use castor_saml::binding::{self, Kind, REDIRECT};
 use castor_saml::encryption::{Cipher, Recipient};
 use castor_saml::keys::Credential;
 use castor_saml::message::{
-    Assertion, Attribute, AuthnRequest, Header, LogoutRequest, LogoutResponse, NameId, Protection,
-    Response, Status, Value,
+    Assertion, Attribute, AuthnRequest, Code, Detail, Header, LogoutRequest, LogoutResponse,
+    NameId, Protection, Response, Status, Value,
 };
 use castor_saml::signature::Sha1;
 use castor_saml::xml::{Element, Limits, read};
@@ -179,6 +179,70 @@ pub(crate) async fn post(
     browser
         .post(stage.node(node), &action.replace("&amp;", "&"), &fields)
         .await
+}
+
+fn authn_failed(away: &Answer, message: Option<&str>) -> String {
+    let response = Response {
+        header: header("a.edu", CONSUMER),
+        in_response_to: Some(AuthnRequest::read(&sent(away)).unwrap().header.id),
+        status: Status {
+            message: message.map(str::to_owned),
+            ..Status::failure(Code::Responder, Detail::AuthnFailed)
+        },
+        assertion: None,
+    };
+    let protection = Protection {
+        sign_assertion: None,
+        sign_response: Some(&key_of("a.edu")),
+        encrypt_assertion: None,
+    };
+    let text = response.write(protection).unwrap().into_text();
+    binding::post::fields(Kind::Response, &text, None)
+        .remove(0)
+        .1
+}
+
+#[tokio::test]
+async fn a_login_goes_on_after_the_page_of_the_idp_has_expired() {
+    let stage = Stage::with(&table(ONE)).await;
+    let mut browser = Browser::new();
+    let away = stage.leave(&mut browser, "saml", LOGIN).await;
+    let again = post(
+        &stage,
+        0,
+        &mut browser,
+        &authn_failed(&away, Some("authentication_expired")),
+    )
+    .await;
+    let back = post(
+        &stage,
+        0,
+        &mut browser,
+        &response("a.edu", Some(&again), "ada@a.edu"),
+    )
+    .await;
+    assert_eq!(stage.user(&back).await, "ada@a.edu");
+}
+
+#[tokio::test(start_paused = true)]
+async fn authn_failed_restarts_a_login_once_if_it_may_be_a_timeout() {
+    let stage = Stage::with(&table(ONE)).await;
+    for (message, waited_s, restarts, status) in [
+        (None, 0, true, 401),
+        (Some("Session timed out"), 0, true, 401),
+        (Some("Access denied"), 0, false, 401),
+        (Some("An error occurred"), 130, true, 401),
+        (Some("Cancelled"), 130, false, 200),
+    ] {
+        let mut browser = Browser::new();
+        let mut away = stage.leave(&mut browser, "saml", LOGIN).await;
+        tokio::time::sleep(Duration::from_secs(waited_s)).await;
+        if restarts {
+            away = post(&stage, 0, &mut browser, &authn_failed(&away, message)).await;
+        }
+        let page = post(&stage, 0, &mut browser, &authn_failed(&away, message)).await;
+        assert_eq!(page.status, status, "{message:?}");
+    }
 }
 
 #[tokio::test]

@@ -220,7 +220,7 @@ impl Saml {
             checked = check(&remote);
         }
         let signed_in = checked.map_err(|error| match error {
-            NotAccepted::Refused(status) => refusal(&status, request),
+            NotAccepted::Refused(status) => refusal(&status, request, calls.now),
             NotAccepted::Request => Cause::Lost.because(error),
             _ => invalid(error),
         })?;
@@ -283,7 +283,7 @@ impl Saml {
 }
 
 /// The failure for a response that signs nobody in.
-fn refusal(status: &Status, request: &Request) -> Failure {
+fn refusal(status: &Status, request: &Request, now: Timestamp) -> Failure {
     let code = match status.detail {
         Some(detail) => format!("{detail:?}"),
         None => format!("{:?}", status.code),
@@ -297,5 +297,24 @@ fn refusal(status: &Status, request: &Request) -> Failure {
         _ => Cause::Refused,
     };
     let failure = cause.because(format!("the IdP returned {code}: {words}"));
-    failure.showing(words)
+    Failure {
+        may_be_timeout: cause == Cause::Refused
+            && may_be_timeout(status, millis(now).saturating_sub(request.began)),
+        ..failure.showing(words)
+    }
+}
+
+/// Whether the IdP's login page may have expired. SAML has no status for that, so IdPs answer `AuthnFailed` with any message.
+fn may_be_timeout(status: &Status, waited_ms: u64) -> bool {
+    const SIGNS: [&str; 5] = ["expired", "timeout", "timed out", "too long", "stale"];
+    const LONG_WAIT_MS: u64 = 120_000;
+    let message = status
+        .message
+        .as_deref()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    status.detail == Some(Detail::AuthnFailed)
+        && (waited_ms >= LONG_WAIT_MS
+            || message.is_empty()
+            || SIGNS.iter().any(|sign| message.contains(sign)))
 }

@@ -125,6 +125,9 @@ impl RequestContext<'_> {
     ) -> Response {
         match failure.cause {
             Cause::Lost if !attempt.is_again => attempt.is_again = true,
+            Cause::Refused if failure.may_be_timeout && !attempt.is_again => {
+                attempt.is_again = true
+            }
             // Castor asks for its own factor then.
             Cause::Context if !attempt.request.contexts.is_empty() => {
                 attempt.request.contexts.clear()
