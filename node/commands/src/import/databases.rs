@@ -8,7 +8,7 @@ use regex::Regex;
 use toml::{Table, Value};
 
 use super::directories::{self, Part, password_file};
-use super::jdbc::{JdbcError, JdbcUrl};
+use super::jdbc::{JdbcError, JdbcUrl, is_utf8};
 use super::judge::Outcome;
 use super::properties::{Placeholders, Property};
 use castor_config::value::Value as _;
@@ -21,9 +21,11 @@ const NO_ENCODE: &str = "cas.authn.jdbc.encode is not imported: Castor has no it
      without a static salt, write [[authn.sql]] with hash_format, salt_column and salt_first = true";
 const OTHER_USER_NAME: &str = "services know users by this attribute, but the imported database gives them another column: name it in \
      user_column, and let the query match it too";
-const EXACT_NAMES: &str = "names are compared exactly, so write lower(column) = lower({user}) if users type other capitals";
+pub(super) const EXACT_NAMES: &str = "names are compared exactly, so write lower(column) = lower({user}) if users type other capitals";
+const OTHER_ENCODING: &str = "Castor hashes passwords as UTF-8: a user whose password has other bytes in this encoding cannot log in";
+const TOO_COSTLY: &str = "Castor refuses costly hashes, such as bcrypt above 15: see docs/operating/passwords.md#password-hashes";
 /// Fields that say nothing about who may log in.
-const OF_DRIVER: [&str; 16] = [
+const OF_DRIVER: [&str; 14] = [
     "driverclass",
     "dialect",
     "ddlauto",
@@ -38,8 +40,6 @@ const OF_DRIVER: [&str; 16] = [
     "isolateinternalqueries",
     "connectiontimeout",
     "order",
-    "passwordencoder.characterencoding",
-    "passwordencoder.strength",
 ];
 
 /// Why a group cannot be imported.
@@ -170,6 +170,8 @@ fn judge(field: &str, value: &str, password_file: &str) -> Part {
         "fielddisabled" => set("disabled_column"),
         "fieldexpired" => set("expired_column"),
         "passwordencoder.type" | "passwordencoder.encodingalgorithm" => check("see hash_format; plain text and digests also get allow_weak_hashes"),
+        "passwordencoder.characterencoding" => Part::same_if(is_utf8(value), OTHER_ENCODING),
+        "passwordencoder.strength" => Part::same_if(value.parse().is_ok_and(|cost: u32| cost <= 15), TOO_COSTLY),
         _ if field.starts_with("principalattributelist") => Part::Check(value.into(), "the query must return every column in attributes, or logins fail; Apereo CAS skips a missing one".to_owned()),
         _ if OF_DRIVER.contains(&field) || field.starts_with("pool.") => Part::Anyway("Castor uses its own limits and names for databases"),
         _ => Part::Yours("has no equivalent: see docs/operating/passwords.md".to_owned()),

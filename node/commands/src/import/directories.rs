@@ -11,6 +11,7 @@ use toml::{Table, Value};
 use super::judge::{Outcome, Verdict};
 use super::properties::{Placeholders, Property};
 use super::transformation;
+use super::values::flag;
 use castor_config::Directories;
 use castor_config::value::Value as _;
 
@@ -60,13 +61,8 @@ const CLEAR: &str = "start_tls = true, so that passwords are not sent unencrypte
      StartTLS, or use an ldaps:// URL";
 
 /// Fields for which Castor needs no key.
-const OWN_WAY: [&str; 23] = [
-    "followreferrals",
+const OWN_WAY: [&str; 13] = [
     "order",
-    "allowmissingprincipalattributevalue",
-    "allowmultipledns",
-    "allowmultipleentries",
-    "allowmultipleprincipalattributevalues",
     "minpoolsize",
     "blockwaittime",
     "idletime",
@@ -79,11 +75,6 @@ const OWN_WAY: [&str; 23] = [
     "responsetimeout",
     "failfast",
     "poolpassivator",
-    "connectionstrategy",
-    "enhancewithentryresolver",
-    "derefaliases",
-    "searchentryhandlers",
-    "name",
 ];
 
 /// The result for one property.
@@ -96,6 +87,17 @@ pub(super) enum Part {
     Anyway(&'static str),
     /// The operator has to decide.
     Yours(String),
+}
+
+impl Part {
+    /// The result for a property without a setting, which needs attention unless Castor behaves as its value says.
+    pub(super) fn same_if(is_same: bool, difference: &str) -> Self {
+        if is_same {
+            Self::Anyway("Castor does the same")
+        } else {
+            Self::Yours(difference.to_owned())
+        }
+    }
 }
 
 /// The number of the directory and the rest of the name, both in the form in which Spring compares
@@ -139,7 +141,9 @@ pub(super) fn part(field: &str, value: &str, password_file: &str) -> Part {
         }
         "basedn" => text("base", value),
         "searchfilter" | "userfilter" => text("filter", value),
-        "subtreesearch" if value == "true" => Part::Anyway("the whole tree below base is searched"),
+        "subtreesearch" if flag(value) == Ok(true) => {
+            Part::Anyway("the whole tree below base is searched")
+        }
         "subtreesearch" => text("scope", "one"),
         "passwordpolicy.warningdays" if value.parse::<u16>().is_ok() => {
             text("warn_before", &format!("{value}d"))
@@ -147,7 +151,7 @@ pub(super) fn part(field: &str, value: &str, password_file: &str) -> Part {
         "binddn" => text("bind_dn", value),
         "bindcredential" => Part::Yours(format!("write this password into {password_file}")),
         "dnformat" => text("bind_as", value),
-        "usestarttls" => Part::Set("start_tls", Value::Boolean(value == "true")),
+        "usestarttls" => Part::Set("start_tls", Value::Boolean(flag(value) == Ok(true))),
         "usessl" => Part::Anyway("ldaps:// in the URL has the same effect"),
         "principalattributeid" => text("user_name", usual(value)),
         "principalattributelist" | "additionalattributes" => list("attributes", value),
@@ -162,11 +166,59 @@ pub(super) fn part(field: &str, value: &str, password_file: &str) -> Part {
         "hostnameverifier" if !value.eq_ignore_ascii_case("any") => {
             Part::Anyway("the host name is always verified")
         }
-        _ if OWN_WAY.contains(&field) => {
-            Part::Anyway("Castor uses its own limits and order for LDAP directories")
+        _ => compare_behavior(field, value),
+    }
+}
+
+/// The result for a field for which Castor has no setting.
+fn compare_behavior(field: &str, value: &str) -> Part {
+    let is_off = flag(value) == Ok(false);
+    let is = |word: &str| value.eq_ignore_ascii_case(word);
+    match field {
+        "followreferrals" => Part::same_if(
+            is_off,
+            "Castor follows no referrals: add a directory for the users behind them",
+        ),
+        "allowmultipledns" | "allowmultipleentries" => {
+            Part::same_if(is_off, "Castor refuses a name that matches several entries")
         }
-        _ if field.starts_with("passwordpolicy.") || field.starts_with("validator.") => {
+        "allowmissingprincipalattributevalue" => Part::same_if(
+            is_off,
+            "a user without the attribute in user_name cannot log in",
+        ),
+        "allowmultipleprincipalattributevalues" => Part::Yours(
+            "of several user names, Castor takes the one in the DN, or else the typed one"
+                .to_owned(),
+        ),
+        "derefaliases" => Part::same_if(is("always"), "Castor always dereferences aliases"),
+        "enhancewithentryresolver" => {
+            Part::same_if(!is_off, "Castor always reads the entry and its attributes")
+        }
+        "connectionstrategy" => Part::same_if(
+            !is("dns_srv"),
+            "Castor reads no SRV records: list the servers in urls",
+        ),
+        "name" => Part::Yours(
+            "the directory gets another name: check service definitions that require it".to_owned(),
+        ),
+        "passwordpolicy.enabled" | "passwordpolicy.accountstatehandlingenabled" => Part::same_if(
+            !is_off,
+            "Castor always refuses expired, locked and disabled accounts",
+        ),
+        "passwordpolicy.strategy" => Part::same_if(
+            is("default"),
+            "Castor detects only the usual account states: exclude other users in filter",
+        ),
+        "passwordpolicy.type"
+        | "passwordpolicy.loginfailures"
+        | "passwordpolicy.displaywarningonmatch" => {
             Part::Anyway("Castor detects account states automatically")
+        }
+        _ if field.starts_with("passwordpolicy.warn") => {
+            Part::Anyway("Castor warns before a password expires")
+        }
+        _ if OWN_WAY.contains(&field) || field.starts_with("validator.") => {
+            Part::Anyway("Castor uses its own limits and order for LDAP directories")
         }
         _ => Part::Yours("has no equivalent: see docs/operating/directory.md".to_owned()),
     }

@@ -12,7 +12,9 @@ use super::directories;
 use super::duo;
 use super::hook;
 use super::old_names::today;
+use super::order;
 use super::properties::{self, Placeholders, Property};
+use super::rest;
 use super::rules::{self, What};
 use super::sources;
 use super::transformation;
@@ -157,6 +159,12 @@ pub(super) fn import_beside(all: Vec<Property>, has_accounts: bool) -> Result<Im
     import.pause_within_window();
     import.changed_window(&all, &placeholders);
     import.weaker_throttle();
+    if let Some(url) = rest::import(&all, &placeholders, &import.toml(""), &mut import.outcomes) {
+        import
+            .keys
+            .insert(rest::KEY, (url, "cas.authn.rest".to_owned()));
+    }
+    import.report_order();
     import
         .outcomes
         .extend(overridden.into_iter().map(|earlier| Outcome {
@@ -495,6 +503,30 @@ impl Import {
         self.lacking.extend(found.lacking);
         self.questions = found.questions;
         self.commands = found.commands;
+    }
+
+    fn report_order(&mut self) {
+        let names = |key: &str| -> Vec<String> {
+            let name = |table: &Value| {
+                table
+                    .get("name")
+                    .and_then(Value::as_str)
+                    .unwrap_or(key)
+                    .to_owned()
+            };
+            match self.keys.get(key) {
+                Some((Value::Array(tables), _)) => tables.iter().map(name).collect(),
+                Some(_) => vec![key.to_owned()],
+                None => Vec::new(),
+            }
+        };
+        let handlers = [databases::KEY, directories::KEY, rest::KEY]
+            .map(names)
+            .concat();
+        let repositories = names(sources::KEY);
+        self.questions
+            .extend(order::report_handlers(&handlers, &mut self.outcomes));
+        order::report_repositories(&repositories, &mut self.outcomes);
     }
 
     /// Replaces the result for the property on a line.

@@ -97,10 +97,6 @@ pub(super) const RULES: &[(&str, What)] = &[
         What::Map(values::released_to_all, true),
     ),
     (
-        "cas.authn.attribute-repository.core.*",
-        What::Anyway("each source has its own settings: merge, cache and optional"),
-    ),
-    (
         "cas.authn.attribute-repository.stub.*",
         What::Missing(
             "this value is the same for all users: release it as a static attribute in each \
@@ -125,7 +121,6 @@ pub(super) const RULES: &[(&str, What)] = &[
             "Castor sends the password as it was typed, to one URL: see docs/operating/passwords.md",
         ),
     ),
-    ("cas.authn.rest.uri", What::Map(values::rest_url, true)),
     (
         "cas.authn.pm.*",
         What::Missing(

@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 
 use toml::{Table, Value};
 
+use super::databases::EXACT_NAMES;
 use super::directories::{self, Found, Part, password_file};
 use super::jdbc::JdbcUrl;
 use super::judge::Outcome;
 use super::properties::{Placeholders, Property};
+use super::values::flag;
 use castor_config::AttributeSources;
 use castor_config::value::Value as _;
 
@@ -55,6 +57,9 @@ struct Repository {
     attributes: Vec<Value>,
     directory: Found,
     lines: Vec<usize>,
+    is_inactive: bool,
+    /// Whether its database usually compares text without regard to case.
+    ignores_case: bool,
 }
 
 /// The last part of a name as it is written: the name of an attribute or a column.
@@ -86,7 +91,11 @@ impl Repository {
             return Part::Set("attributes", Value::String(format!("{here}:{value}")));
         }
         match (kind, field) {
-            (_, "order" | "state" | "id" | "useallqueryattributes") => {
+            (_, "state") => {
+                self.is_inactive = !value.eq_ignore_ascii_case("active");
+                Part::same_if(!self.is_inactive, "only active repositories are imported")
+            }
+            (_, "order" | "id" | "useallqueryattributes") => {
                 Part::Anyway("attribute sources are queried in the order of the file")
             }
             (Kind::Ldap, _) => directories::part(field, value, &password_file(&name(kind, number))),
@@ -94,7 +103,11 @@ impl Repository {
                 keep(&mut self.fields, "url");
                 JdbcUrl::judge(value)
             }
-            (Kind::Jdbc, "sql" | "username") => keep(&mut self.fields, "query"),
+            (Kind::Jdbc, "sql" | "username") => {
+                let part = keep(&mut self.fields, "query");
+                self.describe_difference(field, value)
+                    .map_or(part, |why| Part::Check(value.into(), why.to_owned()))
+            }
             (Kind::Jdbc, "user") => keep(&mut self.fields, "url"),
             (Kind::Jdbc, "password") => Part::Yours(format!(
                 "write this password into {}",
@@ -102,17 +115,7 @@ impl Repository {
             )),
             (Kind::Jdbc, "singlerow") => keep(&mut self.fields, "name_column"),
             (Kind::Jdbc, _) if field.starts_with("columnmappings") => {
-                let columns = [
-                    ("name_column", last(&property.name)),
-                    ("value_column", value),
-                ];
-                for (key, column) in columns {
-                    self.fields.insert(key.to_owned(), column.to_owned());
-                }
-                Part::Set(
-                    "name_column",
-                    Value::String(last(&property.name).to_owned()),
-                )
+                self.map_columns(property, value)
             }
             (Kind::Jdbc, "driverclass" | "dialect" | "ddlauto" | "batchsize" | "autocommit")
             | (Kind::Jdbc, "idletimeout" | "leakthreshold" | "healthquery" | "failfasttimeout")
@@ -137,8 +140,39 @@ impl Repository {
         }
     }
 
+    /// How the imported query may differ because of this field.
+    fn describe_difference(&self, field: &str, value: &str) -> Option<&'static str> {
+        match field {
+            "username" if value.contains(',') => {
+                Some("the query compares only the first column: add the others to it")
+            }
+            "sql" if !value.contains("{0}") => {
+                Some("write {user} where the query takes the user name")
+            }
+            "sql" if self.ignores_case => Some(EXACT_NAMES),
+            _ => None,
+        }
+    }
+
+    fn map_columns(&mut self, property: &Property, value_column: &str) -> Part {
+        if self.fields.contains_key("name_column") || value_column.contains(',') {
+            return Part::Yours(
+                "a source has one name_column and one value_column: add a source for each pair"
+                    .to_owned(),
+            );
+        }
+        let name_column = last(&property.name);
+        for (key, column) in [("name_column", name_column), ("value_column", value_column)] {
+            self.fields.insert(key.to_owned(), column.to_owned());
+        }
+        Part::Set("name_column", name_column.into())
+    }
+
     /// The source, with what Apereo CAS does without a property.
     fn table(self, kind: Kind, number: usize, rules: &Rules) -> Result<Table, String> {
+        if self.is_inactive {
+            return Err("it is not active".to_owned());
+        }
         let text = |value: &str| Value::String(value.to_owned());
         let mut table = Table::new();
         let mut set = |key: &str, value: Value| drop(table.insert(key.to_owned(), value));
@@ -164,7 +198,7 @@ impl Repository {
                 let sql = field("sql").unwrap_or_default();
                 let sql = sql.replace("{0}", &format!("{column} = {{user}}"));
                 set("query", Value::String(sql));
-                if field("singlerow") == Some("false") {
+                if field("singlerow").map(flag) == Some(Ok(false)) {
                     for key in ["name_column", "value_column"] {
                         if let Some(column) = field(key) {
                             set(key, text(column));
@@ -200,13 +234,17 @@ struct Rules {
 }
 
 impl Rules {
-    fn of(all: &[Property]) -> Self {
+    /// Reads `core.*`, which has no `core` before version 6.4. The result for each property goes into `outcomes`.
+    fn read(all: &[Property], placeholders: &Placeholders<'_>, outcomes: &mut [Outcome]) -> Self {
         let mut rules = Self::default();
         for property in all {
             let canonical = property.canonical();
             let field = canonical.strip_prefix(BEGINS).unwrap_or_default();
-            let value = property.value.trim().to_ascii_lowercase();
-            match field.trim_start_matches("core.") {
+            let Ok(value) = placeholders.resolve(&property.value) else {
+                continue;
+            };
+            let value = value.trim().to_ascii_lowercase();
+            let part = match field.trim_start_matches("core.") {
                 "merger" => {
                     rules.merge = match value.as_str() {
                         "multivalued" | "merge" => Some("append"),
@@ -214,13 +252,45 @@ impl Rules {
                         _ => None,
                     };
                     rules.are_unused = value == "none";
+                    let same = ["", "multivalued", "merge", "add", "replace", "none"];
+                    Part::same_if(
+                        same.contains(&value.as_str()),
+                        "has no equivalent: check merge in each [[authn.attributes]]",
+                    )
                 }
-                "requireallrepositorysources" => rules.needs_all = value == "true",
-                _ => {}
-            }
+                "requireallrepositorysources" => {
+                    rules.needs_all = flag(&value) == Ok(true);
+                    Part::same_if(
+                        !rules.needs_all,
+                        "logins fail while a source is down, but a user whom one source lacks keeps the attributes of the others",
+                    )
+                }
+                "aggregation" => Part::same_if(
+                    value == "merge",
+                    "the imported sources search by user name, not by the results of earlier sources",
+                ),
+                "recoverexceptions" => Part::same_if(
+                    flag(&value) == Ok(true),
+                    "set optional = false in each [[authn.attributes]] that a login needs",
+                ),
+                "expirationtimeunit" | "maximumcachesize" => {
+                    Part::Anyway("each source has its own cache")
+                }
+                _ => continue,
+            };
+            directories::note(outcomes, property.line, KEY, part);
         }
         rules
     }
+}
+
+/// Whether the JDBC repository with this number is in MySQL or MariaDB.
+fn is_mysql(all: &[Property], placeholders: &Placeholders<'_>, number: usize) -> bool {
+    let url = all
+        .iter()
+        .find(|one| part_of(&one.canonical()) == Some((Kind::Jdbc, number, "url")));
+    let url = url.and_then(|url| placeholders.resolve(&url.value).ok());
+    url.is_some_and(|url| url.starts_with("jdbc:mysql:") || url.starts_with("jdbc:mariadb:"))
 }
 
 /// The sources of a file. The result for each property goes into `outcomes`, by its line.
@@ -229,14 +299,19 @@ pub(super) fn found(
     placeholders: &Placeholders<'_>,
     outcomes: &mut [Outcome],
 ) -> Option<Value> {
-    let rules = Rules::of(all);
+    let rules = Rules::read(all, placeholders, outcomes);
     let mut repositories: BTreeMap<(Kind, usize), Repository> = BTreeMap::new();
     for property in all {
         let canonical = property.canonical();
         let Some((kind, number, field)) = part_of(&canonical) else {
             continue;
         };
-        let repository = repositories.entry((kind, number)).or_default();
+        let repository = repositories
+            .entry((kind, number))
+            .or_insert_with(|| Repository {
+                ignores_case: kind == Kind::Jdbc && is_mysql(all, placeholders, number),
+                ..Repository::default()
+            });
         let part = match placeholders.resolve(&property.value) {
             Ok(value) if value.starts_with("{c") => {
                 directories::encrypted(field, &password_file(&name(kind, number)))

@@ -13,19 +13,12 @@ pub(super) fn text(key: &'static str, value: impl Into<String>) -> Keys {
     vec![(key, Value::String(value.into()))]
 }
 
-fn flag(value: &str) -> Result<bool, String> {
+pub(super) fn flag(value: &str) -> Result<bool, String> {
     match value.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Ok(true),
         "false" | "no" | "off" | "0" => Ok(false),
         _ => Err("is not true or false".to_owned()),
     }
-}
-
-pub(super) fn rest_url(value: &str) -> Mapped {
-    match castor_config::upstream::is_protected(value) {
-true => Ok(text("authn.rest.url", value)),
-false => Err("Castor sends passwords only over HTTPS: give the service a certificate, and set authn.rest.url".to_owned()),
-}
 }
 
 pub(super) fn no_consent(value: &str) -> Mapped {

@@ -247,7 +247,7 @@ fn a_directory_moves_over_and_its_password_does_not() {
     let import = judge::import(properties::parse(text)).unwrap();
     let toml = import.toml("cas.properties");
     assert!(!toml.contains("s3cret"), "{toml}");
-    assert_eq!(import.security_relevant(), 1, "the password");
+    assert_eq!(import.security_relevant(), 2, "the password and the order");
     let directories = loaded(&toml).authn.ldap.0;
     assert_eq!(directories.len(), 2, "{toml}");
     assert_eq!(directories[0].urls.len(), 2);

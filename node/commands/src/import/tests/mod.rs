@@ -3,6 +3,7 @@
 mod authn_cases;
 mod cases;
 mod databases;
+mod differences;
 mod directories;
 mod duo;
 mod files;
