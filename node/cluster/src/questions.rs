@@ -144,12 +144,11 @@ impl Questions {
             .collect()
     }
 
-    /// The known nodes to which there is no link.
-    pub async fn unlinked(&self) -> Vec<NodeName> {
+    /// All other members, in any state.
+    pub async fn peers(&self) -> Vec<NodeName> {
         let status = self.handle.status().await;
         let peers = status.map(|status| status.peers).unwrap_or_default();
-        let unlinked = peers.into_iter().filter(|peer| !peer.link);
-        unlinked.map(|peer| peer.node).collect()
+        peers.into_iter().map(|peer| peer.node).collect()
     }
 
     /// Those of [`Self::linked`] that do not know this subject. Waits a moment for gossip, because one may have just started.

@@ -106,6 +106,14 @@ fn a_session_and_a_pending_ticket_survive_the_kill_of_their_node() {
     let ticket = request_ticket(&third, &cookies);
     assert_eq!(validate(&second, &ticket), "yes\ncasuser");
 
+    // The link to a killed node outlasts its detection by some seconds.
+    second.until("aware of the failure", || {
+        castor(&["status", "--socket", second.socket()]).code == 3
+    });
+    let set = ["settings", "set", "tickets.st.life", "4m"];
+    let changed = castor(&[&set[..], &["--socket", second.socket()]].concat());
+    assert!(changed.err.contains("cas1: gets the change"), "{changed:?}");
+
     let restarted = join(&house, "cas1", &second);
     let ticket = request_ticket(&restarted, &cookies);
     assert_eq!(validate(&third, &ticket), "yes\ncasuser");

@@ -146,8 +146,9 @@ impl Documents {
 
     /// Gives new versions to all other nodes. Returns those that have stored them, and those that have not yet.
     pub(super) async fn give(&self, versions: &[Version]) -> (Vec<NodeName>, Vec<NodeName>) {
-        let mut missing = BTreeSet::from_iter(self.0.questions.unlinked().await);
+        let mut missing = BTreeSet::from_iter(self.0.questions.peers().await);
         let nodes = self.0.questions.linked().await;
+        missing.retain(|node| !nodes.contains(node));
         for batch in batches(versions, |version| version.text().len()) {
             let patience = patience(batch.len());
             let texts = batch.iter().map(|version| version.text().to_owned());
