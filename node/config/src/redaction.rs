@@ -41,7 +41,9 @@ pub(crate) fn redact_value(value: &Value) -> Value {
 
 /// Hides the secrets in the URLs that a message quotes.
 pub(crate) fn redact_message(message: &str) -> String {
-    let Ok(urls) = Regex::new(r#""(?<quoted>[\w:]+://(?:\\.|[^"\\])*)"|(?<bare>\w+://\S+)"#) else {
+    let Ok(urls) =
+        Regex::new(r#""(?<quoted>[[:word:]:]+://(?:\\.|[^"\\])*)"|(?<bare>[[:word:]]+://\S+)"#)
+    else {
         return HIDDEN.to_owned();
     };
     let redact = |found: &Captures<'_>| match found.name("quoted") {
