@@ -110,7 +110,7 @@ fn nginx_waits_for_a_slow_hook_and_does_not_repeat_a_failing_one() {
             .post(&session, &[field("service", &format!("{app}?{behaviour}"))]);
         assert_eq!(answer.status, status, "{answer:?}");
     }
-    assert_eq!(calls(), [4.0, 1.0]);
+    assert_eq!(calls(), [4.0, 3.0], "one failed call for each node");
 }
 
 #[test]

@@ -3,8 +3,8 @@
 //! The proxy names the status in the header `Castor-Hand-Back`, and leaves the header out in its last attempt. A client
 //! that sends it past a proxy only gets a worse answer for itself.
 //!
-//! A failure of the hook or of a password source is not handed back, because all nodes share them. If a proxy repeats the request
-//! anyway, a node does not repeat the call.
+//! Another node may reach a hook or a password source that this one cannot. The proxy may return to a node several times, so a
+//! node remembers the failure and does not repeat the call.
 //!
 //! With `Castor-Defer`, the proxy says that its timeout is too short for the hook, and that it repeats the request with a longer
 //! one after status 425.
@@ -147,7 +147,7 @@ impl HandBack {
         Ok(Self { counter, notes })
     }
 
-    /// Gives a 503 the status that the proxy has asked for, unless another node would do no better.
+    /// Gives a 503 the status that the proxy has asked for.
     #[boxed]
     pub(super) async fn apply(
         &self,
@@ -155,7 +155,6 @@ impl HandBack {
         request_id: &str,
         response: &mut Response,
     ) {
-        let has_failed = |dependency| self.has_note(request_id, Note::Failed(dependency));
         if self
             .notes
             .remove(&(request_id.to_owned(), Note::Deferred))
@@ -163,7 +162,7 @@ impl HandBack {
             .is_some()
         {
             *response = StatusCode::TOO_EARLY.into_response();
-        } else if !has_failed(Dependency::Hook) && !has_failed(Dependency::Password) {
+        } else {
             *response.status_mut() = wanted;
             self.counter.inc();
         }

@@ -264,7 +264,7 @@ fn behind_proxy() -> Browser {
 }
 
 #[tokio::test]
-async fn a_failing_hook_or_password_source_is_called_once_and_not_handed_back() {
+async fn a_failing_hook_or_password_source_is_called_once_per_node() {
     let (mut world, hook) = start_world().await;
     hook.answers(allow());
     let user = world.log_in("user", Login::Rest, &Entry::operator()).await;
@@ -288,7 +288,7 @@ async fn a_failing_hook_or_password_source_is_called_once_and_not_handed_back() 
             let answer = behind_proxy()
                 .post(&node.router, &user.rest_session, &fields)
                 .await;
-            assert_eq!(answer.status, 503, "{answer:?}");
+            assert_eq!(answer.status, 404, "{answer:?}");
             calls.push(count(world.nodes(), metric));
         }
         assert!(
