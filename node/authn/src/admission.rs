@@ -3,48 +3,12 @@
 //! A source that does not answer is no source that says no. So there are three answers, and whoever asks decides what
 //! "not now" means for them.
 
-use castor_proto::ticket::Principal;
+use castor_user::{Account, AccountId, UserName};
 use castor_util::boxed;
 
 use super::attributes::IncompleteSource;
-use super::{AccountDetails, Chain, Rejection, Verdict, is_taken};
-
-/// What tells a person from others who had the same name, or will have it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Identity {
-    /// The person has this id for life. It begins with the name of the source, because the same value elsewhere is another
-    /// person.
-    Id(String),
-    /// The source has no ids, so the name has to do.
-    #[default]
-    Name,
-    /// The source has ids, but does not tell this one: the rights of the account that searches may have changed.
-    Untold,
-}
-
-impl Identity {
-    /// The id of somebody in a source.
-    pub fn new(source: &str, value: &str) -> Self {
-        Self::Id(format!("{source}:{value}"))
-    }
-
-    /// Whether this is the person of whom this id was stored; it is empty where the source had none.
-    pub fn is_that_of(&self, stored: &str) -> bool {
-        match self {
-            Self::Id(id) => id == stored,
-            Self::Name => stored.is_empty(),
-            Self::Untold => false,
-        }
-    }
-
-    /// The id, if it is known.
-    pub fn id(&self) -> Option<&str> {
-        match self {
-            Self::Id(id) => Some(id),
-            Self::Name | Self::Untold => None,
-        }
-    }
-}
+use super::conflicts::{NameCheck, check_name};
+use super::{AccountDetails, Chain, Rejection, Verdict};
 
 /// What a source knows of somebody whom no sign-in finds any more.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -52,7 +16,7 @@ pub struct Trace {
     /// Whether it has the user name, even for somebody who cannot sign in.
     pub has_name: bool,
     /// The present user name of the person with the id.
-    pub now_called: Option<String>,
+    pub now_called: Option<UserName>,
 }
 
 /// Whether an account may sign in now.
@@ -70,7 +34,7 @@ pub enum Admission {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Admitted {
     /// The user, with the attributes that the sources have.
-    pub principal: Principal,
+    pub principal: Account,
     /// What tells them from others with this name, and the state of their password.
     pub details: AccountDetails,
     /// The name of the handler that knows them.
@@ -109,9 +73,9 @@ impl Chain {
     /// The same for the person who had this name when their id was stored, whatever they are called now. Whoever has the name
     /// instead is [`Rejection::UnknownUser`].
     #[boxed]
-    pub async fn admit_owner(&self, username: &str, id: &str) -> Admission {
-        let is_owner = |found: &Admitted| found.details.identity.is_that_of(id);
-        let mut admission = self.admit(username).await;
+    pub async fn admit_owner(&self, username: &UserName, id: &str) -> Admission {
+        let is_owner = |found: &Admitted| found.details.identity.matches(id);
+        let mut admission = self.admit(username.as_str()).await;
         let handlers = self.handlers.load();
         let source = id
             .split_once(':')
@@ -123,21 +87,22 @@ impl Chain {
         };
         if let Some(source) = source.filter(|_| !is_settled) {
             admission = match source
-                .trace(username, id)
+                .trace(username.as_str(), id)
                 .await
                 .map(|trace| trace.now_called)
             {
                 None => Admission::NotNow,
                 Some(None) => Admission::No(Rejection::UnknownUser),
-                Some(Some(name)) if name == username => admission,
-                Some(Some(name)) => self.admit(&name).await,
+                Some(Some(name)) if name == *username => admission,
+                Some(Some(name)) => self.admit(name.as_str()).await,
             };
         }
         match admission {
             Admission::Yes(found) if !is_owner(&found) => Admission::No(Rejection::UnknownUser),
             Admission::Yes(found) => {
                 // The sign-in goes on, and needs no second search.
-                let (name, identity) = (found.principal.id.clone(), found.details.identity.clone());
+                let (name, identity) =
+                    (found.principal.name.clone(), found.details.identity.clone());
                 self.identities.insert(name, identity).await;
                 Admission::Yes(found)
             }
@@ -148,12 +113,12 @@ impl Chain {
     /// Looks up the account with which a user logged in at `handler`. It has the attributes of that handler only; see
     /// [`Self::add_attributes`].
     #[boxed]
-    pub async fn check_account(&self, username: &str, handler: &str) -> AccountState {
+    pub async fn check_account(&self, username: &UserName, handler: &str) -> AccountState {
         let handlers = self.handlers.load();
         let found = match handlers.iter().find(|one| one.name() == handler) {
             Some(source) if !source.finds_names() => return AccountState::CannotBeAsked,
             // No other source is asked: there the name may be that of another user.
-            Some(source) => match source.admit(username).await {
+            Some(source) => match source.admit(username.as_str()).await {
                 Verdict::Accepted(principal, details) => Ok(Admitted {
                     principal,
                     details,
@@ -169,7 +134,7 @@ impl Chain {
                 return AccountState::CannotBeAsked;
             }
             // The source was renamed, or its accounts have moved.
-            None => match self.find(username).await {
+            None => match self.find(username.as_str()).await {
                 Err(Admission::No(Rejection::UnknownUser)) if self.is_blind() => {
                     return AccountState::CannotBeAsked;
                 }
@@ -178,7 +143,7 @@ impl Chain {
         };
         match found {
             Ok(account) => AccountState::Active(Box::new(account)),
-            Err(Admission::No(Rejection::UnknownUser)) if self.misses(username) => {
+            Err(Admission::No(Rejection::UnknownUser)) if self.misses(username.as_str()) => {
                 AccountState::Unavailable
             }
             Err(Admission::No(rejection)) => AccountState::Ended(rejection),
@@ -211,18 +176,18 @@ impl Chain {
     }
 
     /// Whether a source finds people only by their password.
-    fn is_blind(&self) -> bool {
+    pub fn is_blind(&self) -> bool {
         self.handlers.iter().any(|handler| !handler.finds_names())
     }
 
     /// What tells the user with this name from others. The name is that of a session.
     #[boxed]
-    pub async fn identify(&self, username: &str) -> Identity {
+    pub async fn identify(&self, username: &UserName) -> AccountId {
         if let Some(known) = self.identities.get(username).await {
             return known;
         }
         let found = self.identify_now(username).await;
-        if found != Identity::Untold {
+        if found != AccountId::Unknown {
             let name = username.to_owned();
             self.identities.insert(name, found.clone()).await;
         }
@@ -231,19 +196,21 @@ impl Chain {
 
     /// The same without what is remembered since the last sign-in.
     #[boxed]
-    pub async fn identify_now(&self, username: &str) -> Identity {
-        match self.find(username).await {
+    pub async fn identify_now(&self, username: &UserName) -> AccountId {
+        match self.find(username.as_str()).await {
             Ok(found) => found.details.identity,
             // Such a source tells it only at the sign-in.
-            Err(Admission::No(Rejection::UnknownUser)) if self.is_blind() => Identity::Name,
-            Err(_) => Identity::Untold,
+            Err(Admission::No(Rejection::UnknownUser)) if self.is_blind() => {
+                AccountId::NotSupported
+            }
+            Err(_) => AccountId::Unknown,
         }
     }
 
     /// The user with this name, and the name of the handler. Where a silent source must not look like an unknown user, use
     /// [`Chain::admit`].
     #[boxed]
-    pub async fn look_up(&self, username: &str) -> Option<(Principal, &'static str)> {
+    pub async fn look_up(&self, username: &str) -> Option<(Account, &'static str)> {
         let mut found = self.find(username).await.ok()?;
         // The log has the sources that do not answer.
         self.sources
@@ -259,16 +226,24 @@ impl Chain {
         for (place, handler) in handlers.iter().enumerate() {
             match handler.admit(username).await {
                 Verdict::Accepted(principal, known) => {
-                    let earlier = handlers.iter().take(place);
-                    return match is_taken(earlier, username, &principal.id).await {
-                        Some(false) => Ok(Admitted {
+                    let sources: Vec<_> = handlers.iter().map(AsRef::as_ref).collect();
+                    return match check_name(
+                        &sources,
+                        place,
+                        username,
+                        &principal.name,
+                        known.stored_name.as_deref(),
+                    )
+                    .await
+                    {
+                        NameCheck::Free => Ok(Admitted {
                             principal,
                             details: known,
                             handler: handler.name(),
                             without: Vec::new(),
                         }),
-                        Some(true) => Err(Admission::No(Rejection::Ambiguous)),
-                        None => Err(Admission::NotNow),
+                        NameCheck::Taken => Err(Admission::No(Rejection::Ambiguous)),
+                        NameCheck::Unavailable => Err(Admission::NotNow),
                     };
                 }
                 Verdict::Rejected(Rejection::UnknownUser) => {}

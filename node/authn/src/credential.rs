@@ -5,16 +5,17 @@ use std::fmt;
 use zeroize::Zeroizing;
 
 use castor_config::Authn;
+use castor_user::{InvalidUserName, TypedName};
 
-/// Longest user name, in bytes.
-pub const USERNAME_MAX: usize = 256;
+pub use castor_user::name::USERNAME_MAX;
+
 /// Longest password, in bytes.
 pub const PASSWORD_MAX: usize = 1024;
 
 /// A user name and a password; the password is wiped from memory when dropped.
 #[derive(Clone)]
 pub struct Credential {
-    username: String,
+    username: TypedName,
     password: Zeroizing<String>,
 }
 
@@ -33,7 +34,7 @@ pub enum CredentialError {
 }
 
 impl Credential {
-    /// Checks what a person typed or a program sent. The user name is the one that [`Authn::user_name`] says.
+    /// Checks what a person typed or a program sent. The user name is the one that [`Authn::parse_typed_name`] says.
     ///
     /// # Errors
     /// As [`Credential::new`].
@@ -43,7 +44,7 @@ impl Credential {
         settings: &Authn,
     ) -> Result<Self, CredentialError> {
         let mut credential = Self::new(username, password)?;
-        credential.username = settings.user_name(&credential.username).to_owned();
+        credential.username = settings.parse_typed_name(credential.username.as_str());
         Ok(credential)
     }
 
@@ -52,25 +53,27 @@ impl Credential {
     /// # Errors
     /// The user name or password is empty or too long, or the user name has control characters.
     pub fn new(username: &str, password: &str) -> Result<Self, CredentialError> {
-        let username = username.trim();
-        if username.is_empty() || password.is_empty() {
+        let username = TypedName::new(username);
+        if password.is_empty() {
             return Err(CredentialError::Missing);
         }
-        if username.len() > USERNAME_MAX || password.len() > PASSWORD_MAX {
+        username.validate().map_err(|error| match error {
+            InvalidUserName::Empty => CredentialError::Missing,
+            InvalidUserName::TooLong => CredentialError::TooLong,
+            InvalidUserName::ControlCharacter => CredentialError::Malformed,
+        })?;
+        if password.len() > PASSWORD_MAX {
             return Err(CredentialError::TooLong);
         }
-        if username.chars().any(char::is_control) {
-            return Err(CredentialError::Malformed);
-        }
         Ok(Self {
-            username: username.to_owned(),
+            username,
             password: Zeroizing::new(password.to_owned()),
         })
     }
 
     /// The user name.
     pub fn username(&self) -> &str {
-        &self.username
+        self.username.as_str()
     }
 
     /// The password, for handlers only.

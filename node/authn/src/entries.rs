@@ -6,8 +6,8 @@
 use serde::Deserialize;
 use toml::Spanned;
 
-use crate::attribute_list::Attributes;
 use castor_config::SESSION_ATTRIBUTES_MAX;
+use castor_user::attributes::Attributes;
 use castor_util::text::look_alike;
 
 /// Most mistakes that are reported.

@@ -19,8 +19,9 @@
 //! wrong with the account.
 
 mod admission;
-mod attribute_list;
+
 pub mod attributes;
+pub mod conflicts;
 pub mod costs;
 pub mod credential;
 mod entries;
@@ -41,19 +42,20 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_proto::ticket::Principal;
 use moka::future::Cache;
 use prometheus::core::Collector;
 use prometheus::{IntCounterVec, Opts, Registry};
 use zeroize::Zeroizing;
 
+use castor_user::{Account, AccountId, UserName};
 use castor_util::boxed;
 use castor_util::clock;
 
-pub use admission::{AccountState, Admission, Admitted, Identity, Trace};
+pub use admission::{AccountState, Admission, Admitted, Trace};
 use attributes::{Source, Sources};
 pub use castor_ldap::Weakness;
 pub use castor_ldap::state::Notice;
+use conflicts::{ConflictLog, NameCheck, check_name};
 pub use credential::Credential;
 pub use in_force::{Entries, InForce};
 pub use password_version::PasswordVersion;
@@ -170,7 +172,8 @@ pub struct Chain {
     sources: Sources,
     attempts: IntCounterVec,
     /// What tells people from others, since their last sign-in: it saves a search.
-    identities: Cache<String, Identity>,
+    identities: Cache<UserName, AccountId>,
+    conflicts: ConflictLog,
 }
 
 impl std::fmt::Debug for Chain {
@@ -211,6 +214,7 @@ impl Chain {
             handlers,
             sources: Sources::new(sources.into(), metrics)?,
             attempts,
+            conflicts: ConflictLog::default(),
             identities: Cache::builder()
                 .max_capacity(IDENTITIES_MAX)
                 .time_to_live(IDENTITY_LIFE)
@@ -295,24 +299,29 @@ impl Chain {
                 .inc();
             let cause = match verdict {
                 Verdict::Accepted(principal, known) => {
-                    let earlier = handlers.iter().take(place);
-                    return match is_taken(earlier, credential.username(), &principal.id).await {
-                        Some(false) => {
-                            let name = principal.id.clone();
+                    let sources: Vec<_> = handlers.iter().map(Arc::as_ref).collect();
+                    return match check_name(
+                        &sources,
+                        place,
+                        credential.username(),
+                        &principal.name,
+                        known.stored_name.as_deref(),
+                    )
+                    .await
+                    {
+                        NameCheck::Free => {
+                            self.report_conflict(&principal.name, handler.name());
+                            let name = principal.name.clone();
                             self.identities.insert(name, known.identity.clone()).await;
                             self.accepted(principal, handler.name(), known).await
                         }
-                        Some(true) => {
-                            // Log reference: logins/duplicate-name | The same user name is in the users file and a directory, or in two
-                            // directories | Rename one of the users
-                            tracing::error!(
-                                handler = handler.name(),
-                                "a user cannot sign in, because another person in an earlier directory or in the users file has \
-                                 the same user name: rename one of them, or choose another user_name"
-                            );
+                        NameCheck::Taken => {
+                            conflicts::log_refusal(handler.name(), known.stored_name.as_deref());
                             Decision::Rejected(Rejection::Ambiguous)
                         }
-                        None => Decision::NotNow("an earlier directory does not answer".to_owned()),
+                        NameCheck::Unavailable => {
+                            Decision::NotNow("an earlier directory does not answer".to_owned())
+                        }
                     };
                 }
                 Verdict::Rejected(Rejection::UnknownUser) => continue,
@@ -346,7 +355,7 @@ impl Chain {
 impl Chain {
     async fn accepted(
         &self,
-        mut principal: Principal,
+        mut principal: Account,
         handler: &'static str,
         details: AccountDetails,
     ) -> Decision {
@@ -362,26 +371,6 @@ impl Chain {
             None => Decision::NotNow("an attribute source does not answer".to_owned()),
         }
     }
-}
-
-/// Whether an earlier handler has another person with this user name; `None` if one of them does not answer.
-async fn is_taken(
-    earlier: impl Iterator<Item = &Arc<dyn Authenticator>>,
-    typed: &str,
-    id: &str,
-) -> Option<bool> {
-    // All earlier handlers have been asked about the typed name already.
-    if typed == id {
-        return Some(false);
-    }
-    for handler in earlier {
-        match handler.knows(id).await {
-            Some(false) => {}
-            None if handler.is_optional() => {}
-            taken => return taken,
-        }
-    }
-    Some(false)
 }
 
 #[cfg(test)]
@@ -437,9 +426,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_first_handler_that_knows_the_user_decides() {
-        let person = Principal {
-            id: "user".into(),
-            attributes: vec![],
+        let person = Account {
+            name: UserName::from_stored("user"),
+            ..Account::default()
         };
         let unknown = || Verdict::Rejected(Rejection::UnknownUser);
         let wrong = || Verdict::Rejected(Rejection::WrongPassword);
@@ -448,7 +437,7 @@ mod tests {
             handler: "second",
             notice: None,
             without: vec![],
-            identity: Identity::Name,
+            identity: AccountId::Unknown,
             password: None,
         };
         let yes = || Verdict::Accepted(person.clone(), AccountDetails::default());
@@ -475,12 +464,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_silent_source_is_not_one_that_knows_nobody() {
-        let person = Principal {
-            id: "user".into(),
-            attributes: vec![("mail".into(), vec!["u@example.edu".into()])],
+        let person = Account {
+            name: UserName::from_stored("user"),
+            attributes: vec![("mail".into(), vec!["u@example.edu".into()])].into(),
         };
         let known = AccountDetails {
-            identity: Identity::new("second", "4711"),
+            identity: AccountId::new("second", "4711"),
             notice: None,
             ..AccountDetails::default()
         };
@@ -529,9 +518,9 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_gets_the_name_of_somebody_in_an_earlier_handler() {
-        let admin = Principal {
-            id: "admin".into(),
-            attributes: vec![],
+        let admin = Account {
+            name: UserName::from_stored("admin"),
+            ..Account::default()
         };
         let admin = Verdict::Accepted(admin, AccountDetails::default());
         let unknown = Verdict::Rejected(Rejection::UnknownUser);
@@ -543,9 +532,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_old_password_tells_that_it_cannot_be_changed() {
-        let person = Principal {
-            id: "user".into(),
-            attributes: vec![],
+        let person = Account {
+            name: UserName::from_stored("user"),
+            ..Account::default()
         };
         let unknown = || Verdict::Rejected(Rejection::UnknownUser);
         let credential = Credential::new("user", "old").unwrap();

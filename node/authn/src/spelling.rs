@@ -1,59 +1,21 @@
-//! Makes names and passwords independent of the device on which they are typed.
+//! Accepts names and passwords in any Unicode normalization form.
 //!
-//! Some keyboards send `é` as one character, others as a letter followed by an accent. Names are compared in one form.
-//! A hash does not show in which form the password was hashed, so each form is tried, starting with the typed one.
-//!
-//! The number of hashes for a refusal depends only on the typed text. A letter that merely looks like another one is a
-//! different letter at sign-in. Only when failures are counted do such letters count as equal ([`alike`]).
+//! Some keyboards send `é` as one character, others as a letter followed by an accent. A hash does not show in which form the
+//! password was hashed, so each form is tried, starting with the typed one. The number of hashes depends only on the typed text.
 
-use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use unicode_normalization::UnicodeNormalization as _;
-use unicode_normalization::char::is_combining_mark;
+
 use zeroize::Zeroizing;
 
 use super::password::{Busy, HashPool, Verifier};
+use castor_user::UserKey;
+use castor_user::name::is_equivalent;
 
 /// Most bytes that one byte can become in either form.
 const GROWTH_MAX: usize = 3;
-
-/// A text in which each letter is a single character, where Unicode has one.
-pub fn composed(text: &str) -> Cow<'_, str> {
-    if text.is_ascii() {
-        return Cow::Borrowed(text);
-    }
-    Cow::Owned(text.nfc().collect())
-}
-
-/// A name as typed and in each form of Unicode, without duplicates.
-pub fn spelt(name: &str) -> BTreeSet<String> {
-    let mut forms = BTreeSet::from([name.to_owned()]);
-    if !name.is_ascii() {
-        forms.extend([name.nfc().collect(), name.nfd().collect()]);
-    }
-    forms
-}
-
-/// A name without differences in spelling and case.
-pub fn folded(name: &str) -> String {
-    // Greek has a second lower-case form of this letter for the end of a word.
-    let small = composed(name).to_lowercase().replace('ς', "σ");
-    composed(&small).into_owned()
-}
-
-/// A name as the most tolerant directory compares it: without case, accents, variants of letters, and invisible
-/// characters. Different users can have the same result.
-pub fn alike(name: &str) -> String {
-    let unseen = |letter: &char| {
-        is_combining_mark(*letter)
-            || matches!(letter, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}'..='\u{2064}' | '\u{feff}')
-    };
-    let plain: String = name.nfkd().filter(|letter| !unseen(letter)).collect();
-    let words: Vec<&str> = plain.split_whitespace().collect();
-    folded(&words.join(" "))
-}
 
 /// Finds names that were typed in another spelling.
 #[derive(Debug, Default)]
@@ -67,7 +29,7 @@ impl Spellings {
     pub fn new<'a>(names: impl Iterator<Item = &'a str>) -> Self {
         let mut written: HashMap<String, Vec<String>> = HashMap::new();
         for name in names {
-            let folded = folded(name);
+            let folded = String::from(UserKey::of(name));
             if folded != name {
                 written.entry(folded).or_default().push(name.to_owned());
             }
@@ -83,12 +45,12 @@ impl Spellings {
         ignore_case: bool,
         is_written: impl Fn(&str) -> bool,
     ) -> Option<String> {
-        let folded = folded(typed);
+        let folded = String::from(UserKey::of(typed));
         let others = self.written.get(&folded).into_iter().flatten();
         let itself = is_written(&folded).then_some(&folded);
         let mut meant = others
             .chain(itself)
-            .filter(|name| ignore_case || composed(name) == composed(typed));
+            .filter(|name| ignore_case || is_equivalent(name, typed));
         let first = meant.next()?;
         meant.next().is_none().then(|| first.clone())
     }
@@ -150,6 +112,8 @@ mod tests {
     use crate::costs::NameKey;
     use crate::file::FileAuthenticator;
     use crate::password::{hash, tests::CHEAP};
+    use castor_user::UserName;
+    use castor_user::name::to_skeleton;
     use castor_util::clock::Rng;
 
     const COMPOSED: &str = "Ren\u{e9}e";
@@ -169,9 +133,9 @@ mod tests {
             "\u{e0}d\u{e4} l",
             "a\u{ad}d\u{200b}a l",
         ] {
-            assert_eq!(alike(name), "ada l", "{name:?}");
+            assert_eq!(to_skeleton(name), "ada l", "{name:?}");
         }
-        assert_ne!(alike("ada"), alike("eda"));
+        assert_ne!(to_skeleton("ada"), to_skeleton("eda"));
     }
 
     #[test]
@@ -238,10 +202,14 @@ mod tests {
                 let credential = Credential::new(name, APART).unwrap();
                 let verdict = users.authenticate(&credential).await;
                 let person = match verdict {
-                    Verdict::Accepted(person, _) => Some(person.id),
+                    Verdict::Accepted(person, _) => Some(person.name),
                     _ => None,
                 };
-                assert_eq!(person.as_deref(), signs_in.then_some(COMPOSED), "{name}");
+                assert_eq!(
+                    person.as_ref().map(UserName::as_str),
+                    signs_in.then_some(COMPOSED),
+                    "{name}"
+                );
                 assert_eq!(users.person(name).is_some(), signs_in, "{name}");
             }
         }

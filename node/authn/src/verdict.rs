@@ -1,9 +1,8 @@
 //! The answers of a handler and of the chain.
 
-use castor_proto::ticket::Principal;
-
 use super::attributes::IncompleteSource;
-use super::{Identity, Notice, PasswordVersion, Weakness};
+use super::{Notice, PasswordVersion, Weakness};
+use castor_user::{Account, AccountId};
 
 /// Why a handler refuses a credential. For the audit record only: the user gets one text for most reasons.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +60,7 @@ impl Rejection {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// The credential is right.
-    Accepted(Principal, AccountDetails),
+    Accepted(Account, AccountDetails),
     /// The credential is refused; after [`Rejection::UnknownUser`] the next handler is asked.
     Rejected(Rejection),
     /// The password is right but the user cannot sign in, and may learn why.
@@ -76,9 +75,13 @@ pub enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AccountDetails {
     /// What tells the user from others with this name.
-    pub identity: Identity,
+    pub identity: AccountId,
+    /// The name as the source has stored it, unless the source itself excludes names with the same normalized form.
+    pub stored_name: Option<String>,
     /// Changes with the password; `None` if the source does not show that.
     pub password: Option<PasswordVersion>,
+    /// When this node read the hash, if each node has its own copy. Copies can differ in their salts.
+    pub password_loaded: Option<tokio::time::Instant>,
     /// A notice about the password.
     pub notice: Option<Notice>,
     /// Whether the password must be changed. Only an admission says so: a sign-in with that password is refused.
@@ -104,7 +107,7 @@ pub enum Decision {
     /// The credential is right.
     Accepted {
         /// The user.
-        principal: Principal,
+        principal: Account,
         /// The name of the handler that accepted it.
         handler: &'static str,
         /// A notice about the user's password.
@@ -112,7 +115,7 @@ pub enum Decision {
         /// The sources of attributes that did not answer in full.
         without: Vec<IncompleteSource>,
         /// The stable id of the account.
-        identity: Identity,
+        identity: AccountId,
         /// Changes with the password; `None` if the source does not show that.
         password: Option<PasswordVersion>,
     },

@@ -65,7 +65,7 @@ pub(crate) async fn deliver_pgt(
     let not_created = |why: &str| {
         context.audit(
             Action::ProxyGrantingTicketNotCreated,
-            Some(who),
+            Some(who.as_str()),
             format!("{why}: {}", host_of(url)),
         );
     };
@@ -83,7 +83,7 @@ pub(crate) async fn deliver_pgt(
                 let why = Why::new(Reason::CallbackRefused, Some(&host_of(url)));
                 let what = format!("{refused}: {}", host_of(url));
                 let action = Action::ProxyGrantingTicketNotCreated;
-                context.audit_refusal(action, Some(who), what, why);
+                context.audit_refusal(action, Some(who.as_str()), what, why);
                 Delivery::NotAllowed
             }
             CallbackRefusal::Malformed(_) => {
@@ -115,7 +115,7 @@ pub(crate) async fn deliver_pgt(
     }
     context.audit(
         Action::ProxyGrantingTicketCreated,
-        Some(who),
+        Some(who.as_str()),
         format!("{} for {}", made.id.masked(), host_of(url)),
     );
     Delivery::Delivered(made.iou)

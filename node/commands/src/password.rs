@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use super::{Done, Failure, print};
 use castor_authn::password::{DEFAULT_COST, hash};
-use castor_authn::spelling::composed;
+use castor_authn::spelling::composed_secret;
 use castor_util::clock::Rng;
 
 /// Longest line that is read.
@@ -54,7 +54,7 @@ pub(super) fn read_new() -> Result<Zeroizing<String>, Failure> {
     if password.is_empty() {
         return Err(Failure::Usage("the password is empty".to_owned()));
     }
-    Ok(Zeroizing::new(composed(&password).into_owned()))
+    Ok(composed_secret(&password))
 }
 
 /// Reads an existing password, which need not be repeated.

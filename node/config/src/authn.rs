@@ -9,6 +9,7 @@ use super::sql::UserDatabases;
 use super::types::{Cidr, Period};
 use super::upstream::{Upstreams, is_protected};
 use super::value::{ListItem, Mismatch, Value, from_string};
+use castor_user::TypedName;
 
 section! {
     /// User authentication.
@@ -132,19 +133,19 @@ impl Authn {
         databases.chain(directories).chain(rest).collect()
     }
 
-    /// The user name that is meant by a typed one: without blanks around it, and without the domains
-    /// that `drop_domains` names. Whatever takes a name from a person or a program asks here, so that
-    /// sign-in, throttle, audit log and operators' commands see the same name.
-    pub fn user_name<'a>(&self, typed: &'a str) -> &'a str {
-        let mut name = typed.trim();
-        let shorter = |name| {
-            let mut domains = self.drop_domains.iter();
-            domains.find_map(|domain| domain.dropped_from(name))
-        };
-        while let Some(rest) = shorter(name) {
+    /// Reads a name from a form, a request or a command, and removes the domains in `drop_domains`. Login, rate limits, the
+    /// audit log and the commands all call this, so that they see the same name.
+    pub fn parse_typed_name(&self, text: &str) -> TypedName {
+        let typed = TypedName::new(text);
+        let mut name = typed.as_str();
+        while let Some(rest) = self
+            .drop_domains
+            .iter()
+            .find_map(|domain| domain.dropped_from(name))
+        {
             name = rest;
         }
-        name
+        TypedName::new(name)
     }
 
     fn check_password_sources(&self, reader: &mut Reader<'_>) {
@@ -262,7 +263,11 @@ mod tests {
     fn only_the_domains_that_are_named_are_dropped() {
         let mut authn = Config::defaults().unwrap().authn;
         for typed in ["EXAMPLE\\ada", "ada@example.edu"] {
-            assert_eq!(authn.user_name(typed), typed, "off by default");
+            assert_eq!(
+                authn.parse_typed_name(typed).as_str(),
+                typed,
+                "off by default"
+            );
         }
         let domains = ["EXAMPLE", "example.edu"].map(|domain| Domain(domain.to_owned()));
         authn.drop_domains = domains.to_vec();
@@ -278,7 +283,7 @@ mod tests {
             "EXAMPLE\\ada@example.edu",
             "ada@example.edu@example.edu",
         ] {
-            assert_eq!(authn.user_name(typed), "ada", "{typed}");
+            assert_eq!(authn.parse_typed_name(typed).as_str(), "ada", "{typed}");
         }
         for typed in [
             "ada@other.edu",
@@ -292,9 +297,12 @@ mod tests {
             "example.edu",
             "",
         ] {
-            assert_eq!(authn.user_name(typed), typed);
+            assert_eq!(authn.parse_typed_name(typed).as_str(), typed);
         }
-        assert_eq!(authn.user_name("EXAMPLE\\ada@other.edu"), "ada@other.edu");
+        assert_eq!(
+            authn.parse_typed_name("EXAMPLE\\ada@other.edu").as_str(),
+            "ada@other.edu"
+        );
     }
 
     #[test]

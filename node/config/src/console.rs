@@ -2,8 +2,6 @@
 
 use std::path::Path;
 
-use unicode_normalization::UnicodeNormalization as _;
-
 use super::schema::section;
 use super::types::Cidr;
 use super::value::{ListItem, Mismatch, Value, from_string};
@@ -47,18 +45,6 @@ pub enum Operator {
         /// The value, exactly.
         value: String,
     },
-}
-
-impl Operator {
-    /// Whether this entry is this user name.
-    pub fn has_name(&self, user: &str) -> bool {
-        matches!(self, Self::Named(name) if composed(name) == composed(user))
-    }
-}
-
-/// A name in one spelling: keyboards write the same letter in different ways.
-fn composed(name: &str) -> String {
-    name.nfc().collect()
 }
 
 impl Value for Operator {

@@ -3,12 +3,12 @@
 use castor_oidc::claims::Names;
 use jiff::Timestamp;
 
-use castor_services::authentication::Method;
 use castor_services::contexts::{Context, MULTI_FACTOR, PASSWORD_PROTECTED};
 use castor_services::oidc::{PersonClaims, names};
 use castor_services::user_view::UserView;
 use castor_sso::gate::Authorized;
 use castor_sso::sign_in::request::RequestContext;
+use castor_user::LoginMethod;
 use castor_util::clock;
 
 /// The attributes behind the claims, and the scopes of this installation.
@@ -56,13 +56,13 @@ pub(crate) fn acr_or_usual(wanted: &[String], user: UserView<'_>) -> &'static st
 /// The authentication methods, in the terms of RFC 8176.
 pub(crate) fn amr(user: UserView<'_>) -> &'static [&'static str] {
     match (user.method(), has_mfa(user)) {
-        (Method::Passkey, true) => &["pop", "mfa"],
-        (Method::Passkey, false) => &["pop"],
-        (Method::Password, true) => &["pwd", "mfa"],
-        (Method::Password, false) => &["pwd"],
+        (LoginMethod::Passkey { .. }, true) => &["pop", "mfa"],
+        (LoginMethod::Passkey { .. }, false) => &["pop"],
+        (LoginMethod::Password, true) => &["pwd", "mfa"],
+        (LoginMethod::Password, false) => &["pwd"],
         // Castor does not know the first factor at an IdP.
-        (Method::Upstream(_), true) => &["mfa"],
-        (Method::Upstream(_), false) => &[],
+        (LoginMethod::Upstream(_), true) => &["mfa"],
+        (LoginMethod::Upstream(_), false) => &[],
     }
 }
 

@@ -298,7 +298,7 @@ impl Onward for DeviceLogin {
                     typed: self.clone(),
                     gives: gives.to_string(),
                     ticket,
-                    user: Some(user.name().to_owned()),
+                    user: Some(user.name().to_string()),
                 },
             )
         });
@@ -315,7 +315,7 @@ impl Onward for DeviceLogin {
             execution: execution.to_string(),
             service,
             code: self.code.clone(),
-            username: user.name().to_owned(),
+            username: user.name().to_string(),
             facts: disclosure.map(|shown| shown.attributes).unwrap_or_default(),
         }));
         let mut response = render_page(context, StatusCode::OK, page, &needs);

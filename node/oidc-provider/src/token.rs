@@ -357,7 +357,7 @@ impl Oidc {
             .transpose()?;
         context.audit(
             Action::TokensCreated,
-            Some(grant.authorized.user().name()),
+            Some(grant.authorized.user().name().as_str()),
             format!("tokens for {}", client.id()),
         );
         Ok(IssuedTokens {
@@ -384,7 +384,7 @@ impl Oidc {
             let what = format!("{id}: the user has no user name for this client");
             context.audit_refusal(
                 Action::TokensNotCreated,
-                Some(user.name()),
+                Some(user.name().as_str()),
                 what,
                 Why::new(Reason::NoUserName, Some(id)),
             );

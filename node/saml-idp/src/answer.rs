@@ -98,7 +98,7 @@ impl SamlResponder {
         let who = authorized.user().name();
         let failed = match self.write_assertion(context, authorized) {
             Ok((message, decisions)) => {
-                context.audit_release(who, &self.request.application, decisions);
+                context.audit_release(who.as_str(), &self.request.application, decisions);
                 return Ok(message);
             }
             Err(failed) => failed,
@@ -114,7 +114,7 @@ impl SamlResponder {
             application = self.request.application,
             "no SAML assertion: {what}"
         );
-        context.audit_refusal(Action::SamlResponseFailed, Some(who), what, why);
+        context.audit_refusal(Action::SamlResponseFailed, Some(who.as_str()), what, why);
         let status = Status::failure(Code::Responder, Detail::NoAuthnContext);
         let told = matches!(failed, ResponseError::Context).then(|| self.refusal(context, status));
         told.flatten().ok_or(kind)

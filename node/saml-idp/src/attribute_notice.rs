@@ -5,10 +5,10 @@ use castor_saml::message::{Attribute, Value};
 use crate::answer::SamlResponder;
 use crate::issuer::Issuer;
 use crate::name_id::PERSISTENT_FORMAT;
-use castor_authn::spelling::folded;
 use castor_services::user_view::UserView;
 use castor_sso::consents::{Disclosure, TELLS};
 use castor_sso::sign_in::request::RequestContext;
+use castor_user::UserKey;
 
 impl SamlResponder {
     /// What the response will say about this user; `None` if that is nothing, or nobody is told.
@@ -53,7 +53,7 @@ impl SamlResponder {
 
 /// What a `NameID` is to the user, as the page knows it. A persistent one need not be a pseudonym.
 fn kind_of(name: &str, format: &str, user: UserView<'_>) -> &'static str {
-    if folded(name) == folded(user.name()) {
+    if UserKey::of(name) == user.name().key() {
         "sub"
     } else if format == PERSISTENT_FORMAT && !user.has_value(name) {
         "pseudonym"

@@ -6,9 +6,9 @@ use castor_saml::message::{Attribute, NameId, Value};
 use crate::application::Application;
 use crate::issuer::Issuer;
 use crate::name_id::{Names, PERSISTENT_FORMAT, qualifier};
-use castor_services::attributes::Attributes;
 use castor_services::official::{self, TARGETED_ID};
 use castor_services::saml::ValueType;
+use castor_user::attributes::Attributes;
 
 const URI: &str = "urn:oasis:names:tc:SAML:2.0:attrname-format:uri";
 

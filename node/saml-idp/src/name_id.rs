@@ -11,10 +11,11 @@ use castor_saml::message::NameId;
 use crate::Saml;
 use crate::application::Application;
 use crate::issuer::Issuer;
-use castor_authn::spelling::{composed, folded};
 use castor_cluster::documents::name_ids;
 use castor_config::Config;
 use castor_services::saml::Qualifier;
+use castor_user::UserKey;
+use castor_user::name::to_nfc;
 
 /// Context strings of BLAKE3's key derivation. The key of a session is known to the nodes alone.
 const TRANSIENT: &str = "castor 2026 saml transient name v1";
@@ -121,10 +122,10 @@ impl Saml {
         let case_matters = config.authn.case_matters();
         let known = move || {
             let documents = self.inner.providers.documents()?;
-            let (written, person) = (composed(user), folded(user));
-            let document = name_ids::find(&documents.versions().read(), &person)?;
+            let (written, person) = (to_nfc(user), UserKey::of(user));
+            let document = name_ids::find(&documents.versions().read(), person.as_str())?;
             let written = case_matters.then_some(&*written);
-            name_ids::name_in(&document, entity_id, &person, written)
+            name_ids::name_in(&document, entity_id, person.as_str(), written)
         };
         Names {
             user: None,

@@ -2,9 +2,9 @@
 
 use castor_api::decisions::Decision;
 use castor_config::Config;
-use castor_services::attributes::Attributes;
 use castor_services::release::Provider;
 use castor_services::user_view::UserView;
+use castor_user::attributes::Attributes;
 
 use crate::Saml;
 use crate::application::Application;
@@ -33,7 +33,11 @@ impl Saml {
         request: Option<&Request>,
     ) -> Option<Release<'a>> {
         let registered = &application.registered;
-        let mut names = self.names(config, &application.provider.entity_id, user.name());
+        let mut names = self.names(
+            config,
+            &application.provider.entity_id,
+            user.name().as_str(),
+        );
         let needs_stored_name = registered.release.reads_provider();
         let provider = Provider {
             metadata: &application.provider,

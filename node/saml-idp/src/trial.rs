@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use castor_api::saml::{NameId, SamlTrial};
 use castor_metadata::Unknown;
-use castor_proto::ticket::Principal;
 use castor_saml::message::Value;
 use jiff::Timestamp;
 
@@ -16,6 +15,7 @@ use crate::release::Release;
 use castor_config::Config;
 use castor_services::user_view::UserView;
 use castor_services::{RegisteredService, Registry};
+use castor_user::User;
 
 /// Stands for a name that each session has anew.
 const RANDOM: &str = "different for each session";
@@ -39,7 +39,7 @@ impl Saml {
         now: Timestamp,
         service: &Arc<RegisteredService>,
         entity_id: &str,
-        user: &Principal,
+        user: &User,
     ) -> Result<Option<SamlTrial>, Unknown> {
         let providers = &self.inner.providers;
         let found = providers.of(service, entity_id, now);
@@ -52,7 +52,7 @@ impl Saml {
         &self,
         config: &Config,
         application: &Application,
-        user: &Principal,
+        user: &User,
     ) -> Option<SamlTrial> {
         let issuer = Issuer::of(config)?;
         let Release {

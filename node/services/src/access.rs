@@ -7,10 +7,9 @@
 use std::net::IpAddr;
 
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::Principal;
+use castor_user::{UnknownCause, User};
 use http::HeaderMap;
 
-use super::authentication::{Authentication, UnknownCause};
 use super::pattern::Pattern;
 use super::rules::{Condition, Truth};
 use super::upstream::UpstreamPolicy;
@@ -144,7 +143,7 @@ impl AccessStrategy {
 
     /// Whether this person may use the application with such a request. In a chain of which one
     /// member is enough, the same member must allow the request and admit the person.
-    pub fn admits(&self, principal: &Principal, asking: &Asking<'_>) -> Truth {
+    pub fn admits(&self, principal: &User, asking: &Asking<'_>) -> Truth {
         match self {
             Self::Rules(rules) if rules.is_open(asking) => rules.admits(principal),
             Self::Rules(_) => Truth::False,
@@ -167,7 +166,7 @@ impl AccessStrategy {
     }
 
     /// An attribute that a rule needs and the session lacks, and the cause.
-    pub fn find_unknown(&self, principal: &Principal) -> Option<(&str, UnknownCause)> {
+    pub fn find_unknown(&self, principal: &User) -> Option<(&str, UnknownCause)> {
         let mut open = self
             .conditions()
             .into_iter()
@@ -175,9 +174,7 @@ impl AccessStrategy {
         open.find_map(|one| {
             Some((
                 one.attribute(),
-                Authentication::of(principal)
-                    .unknown(one.attribute())?
-                    .cause,
+                principal.attributes.find_unknown(one.attribute())?.cause,
             ))
         })
     }
@@ -227,7 +224,7 @@ impl AccessStrategy {
     }
 
     /// The rules that keep a person out, for operators.
-    pub fn objections(&self, principal: &Principal) -> Vec<String> {
+    pub fn objections(&self, principal: &User) -> Vec<String> {
         let rules = match self {
             Self::Rules(rules) => rules,
             Self::Chain { members, .. } => {
@@ -279,7 +276,7 @@ impl Rules {
             && self.request.iter().all(|rule| rule.holds(asking))
     }
 
-    fn admits(&self, principal: &Principal) -> Truth {
+    fn admits(&self, principal: &User) -> Truth {
         let hold = |rules: &[AttributeRule], without_rules| match rules {
             [] => without_rules,
             rules => combine(
@@ -306,7 +303,7 @@ impl AttributeRule {
             .map(|pattern| Condition::matches(&self.attribute, pattern))
     }
 
-    fn holds(&self, principal: &Principal) -> Truth {
+    fn holds(&self, principal: &User) -> Truth {
         Truth::any(
             self.conditions()
                 .map(|one| one.evaluate_with_method(principal)),

@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use castor_proto::ticket::Principal;
-
 use super::RegisteredService;
-use super::authentication::{Authentication, Method};
 use super::factor_policy::{FactorPolicy, is_satisfied};
 use super::factors::Factor;
+use castor_user::User;
 
 /// A password, and nothing in its place.
 const PASSWORD: &str = "urn:oasis:names:tc:SAML:2.0:ac:classes:Password";
@@ -87,9 +85,9 @@ impl Context {
     }
 
     /// Whether somebody signed in like this. A browser that is remembered is no second factor.
-    pub fn is_true_of(&self, principal: &Principal) -> bool {
+    pub fn is_true_of(&self, principal: &User) -> bool {
         if self.wants_password() {
-            return Authentication::of(principal).method() != Method::Passkey;
+            return !principal.login.is_passkey();
         }
         let policy = FactorPolicy {
             no_remembered: true,

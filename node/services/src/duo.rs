@@ -2,11 +2,9 @@
 
 use std::borrow::Cow;
 
-use castor_proto::ticket::Principal;
-
-use super::authentication::{Authentication, AuthenticationMut, FactorProof};
 use castor_config::FactorsDuo;
 use castor_config::types::DuoFailureMode;
+use castor_user::{FactorProof, User};
 
 /// What happens while Duo does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,17 +48,13 @@ impl DuoPolicy {
     }
 
     /// The person as the application of this definition is told of them.
-    pub(super) fn shown_to<'p>(
-        &self,
-        definition: i64,
-        person: &'p Principal,
-    ) -> Cow<'p, Principal> {
+    pub(super) fn shown_to<'p>(&self, definition: i64, person: &'p User) -> Cow<'p, User> {
         let mut person = Cow::Borrowed(person);
         if self.failure_mode == Some(FailureMode::Phantom)
-            && Authentication::of(&person).has_duo_waiver(definition)
+            && person.login.has_duo_waiver(definition)
         {
             let id = self.ids.first().map_or(FactorsDuo::ID, String::as_str);
-            AuthenticationMut::of(person.to_mut()).set_factor(id, FactorProof::Presented);
+            person.to_mut().login.set_factor(id, FactorProof::Presented);
         }
         person
     }

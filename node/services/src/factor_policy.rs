@@ -3,16 +3,15 @@
 use std::fmt;
 
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::Principal;
 
-use super::attributes;
-use super::authentication::{Authentication, FactorProof, without_hook_attributes};
 use super::duo::DuoPolicy;
 use super::factors::Factor;
 use super::pattern::Pattern;
 use super::rules::{Condition, Truth, is_selected};
 use castor_config as config;
 use castor_config::types::SignInProtocol;
+use castor_user::attributes;
+use castor_user::{AttributeOrigin, FactorProof, User};
 use castor_util::clock;
 
 /// The factors that somebody needs, and why.
@@ -57,7 +56,7 @@ pub struct Entry {
 }
 
 /// What `factors.demanded_of` and its exceptions say about somebody: [`Why::General`] if they need a factor.
-pub fn general(rules: &config::Factors, person: &Principal, entry: &Entry) -> Why {
+pub fn general(rules: &config::Factors, person: &User, entry: &Entry) -> Why {
     let protocol = entry.protocol.as_ref();
     if !is_selected(&rules.demanded_of, person).is_possible() {
         Why::Nothing
@@ -160,17 +159,17 @@ impl Trigger {
             .map(|name| Condition::matches(name, &self.value))
     }
 
-    fn selects(&self, principal: &Principal) -> Truth {
+    fn selects(&self, principal: &User) -> Truth {
         Truth::any(
             self.conditions()
                 .map(|condition| condition.evaluate(principal)),
         )
     }
 
-    fn is_missing(&self, principal: &Principal) -> bool {
+    fn is_missing(&self, principal: &User) -> bool {
         let may_have = |name: &String| {
-            attributes::get(&principal.attributes, name).is_some()
-                || Authentication::of(principal).unknown(name).is_some()
+            attributes::get(&principal.attributes_for_rule(name), name).is_some()
+                || principal.attributes.find_unknown(name).is_some()
         };
         !self.names.iter().any(may_have)
     }
@@ -189,7 +188,7 @@ impl FactorPolicy {
 
     /// The factors of which this person needs one; empty if none is needed. `everywhere` says that the person needs one
     /// for every application.
-    pub fn wanted(&self, principal: &Principal, everywhere: bool) -> Vec<Factor> {
+    pub fn wanted(&self, principal: &User, everywhere: bool) -> Vec<Factor> {
         let general = if everywhere {
             Why::General
         } else {
@@ -199,17 +198,17 @@ impl FactorPolicy {
     }
 
     /// The factors that this person needs, with the reason. `general` is what the rule for all applications says.
-    pub fn judge(&self, principal: &Principal, general: Why) -> Demand {
+    pub fn judge(&self, principal: &User, general: Why) -> Demand {
         let nobody = |why| Demand {
             wanted: Vec::new(),
             why,
         };
         let is_let_off = |bypass: &Trigger| {
-            let holds = |user: &Principal| {
+            let holds = |user: &User| {
                 bypass.selects(user).is_certain()
                     || (self.bypass_if_missing && bypass.is_missing(user))
             };
-            holds(principal) && holds(&without_hook_attributes(principal))
+            holds(principal) && holds(&principal.without(AttributeOrigin::Hook))
         };
         if self.bypassed {
             return nobody(Why::Bypass);
@@ -245,11 +244,11 @@ fn narrowed(first: Vec<Factor>, second: &[Factor]) -> Vec<Factor> {
 }
 
 /// Whether a session satisfies a demand.
-pub fn is_satisfied(principal: &Principal, wanted: &[Factor], policy: &FactorPolicy) -> bool {
+pub fn is_satisfied(principal: &User, wanted: &[Factor], policy: &FactorPolicy) -> bool {
     if wanted.is_empty() {
         return true;
     }
-    let authentication = Authentication::of(principal);
+    let authentication = &principal.login;
     let shown = authentication.factor_ids();
     let is_shown = |id: &str| shown.iter().any(|one| one == id);
     let has = |factor: &Factor| match factor {
@@ -259,7 +258,7 @@ pub fn is_satisfied(principal: &Principal, wanted: &[Factor], policy: &FactorPol
     let is_good = wanted.iter().any(has)
         && !(policy.no_remembered
             && authentication.factor_proof() == Some(FactorProof::TrustedBrowser));
-    // A further factor takes the place of the key among the marks.
+    // A further factor takes the place of the key in the login facts.
     let has_passkey = wanted.contains(&Factor::Key) && authentication.has_current_passkey();
     is_good || has_passkey
 }
@@ -267,10 +266,12 @@ pub fn is_satisfied(principal: &Principal, wanted: &[Factor], policy: &FactorPol
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authentication::{
-        AuthenticationMut, EXEMPT as BYPASSED, FACTOR as CONTEXT, TRUSTED as REMEMBERED,
-    };
     use crate::pattern::Extent;
+    use crate::testing::stored_user;
+
+    const BYPASSED: &str = "bypassMultifactorAuthentication";
+    const CONTEXT: &str = "authnContextClass";
+    const REMEMBERED: &str = "isFromTrustedMultifactorAuthentication";
 
     fn rules(set: &str) -> config::Factors {
         let text = format!("[factors]\nvoters = [\"a\"]\n{set}");
@@ -284,10 +285,7 @@ mod tests {
 
     #[test]
     fn the_rule_for_all_says_why_it_does_not_count() {
-        let jane = Principal {
-            id: "jane".to_owned(),
-            attributes: vec![("unit".to_owned(), vec!["it".to_owned()])],
-        };
+        let jane = person(&[("unit", "it")]);
         let all = "demanded_of = [\"unit=it\"]\nexempt_protocols = [\"saml\", \"rest\"]";
         let dated = format!("{all}\ndemanded_from = \"2027-03-01 06:00Z\"");
         let march = 1_803_880_800_000;
@@ -313,14 +311,11 @@ mod tests {
         }
     }
 
-    fn person(attributes: &[(&str, &str)]) -> Principal {
+    fn person(attributes: &[(&str, &str)]) -> User {
         let attributes = attributes.iter();
         let attributes =
             attributes.map(|(name, value)| ((*name).to_owned(), vec![(*value).to_owned()]));
-        Principal {
-            id: "jane".to_owned(),
-            attributes: attributes.collect(),
-        }
+        stored_user("jane", attributes.collect())
     }
 
     fn trigger(name: &str, value: &str) -> Trigger {
@@ -455,7 +450,7 @@ mod tests {
             "only the general rule lets people off"
         );
         let mut lent = person(&[]);
-        AuthenticationMut::of(&mut lent)
+        lent.login
             .set_factor("mfa-gauth", FactorProof::BypassCode { until: 7 });
         assert!(is_satisfied(&lent, &[Factor::Code], &strict));
     }

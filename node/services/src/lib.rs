@@ -8,7 +8,7 @@
 //! - [`trial`]: what would happen to a URL, and to a person there
 //! - `rivals`: two definitions for one address; [`address`]: one that never counts; [`twins`]: two for one SAML application
 //! - [`access`], [`handlers`], [`participation`]: who may use a service, and with which session
-//! - [`authentication`]: how a user authenticated; [`rules`]: conditions on attributes; [`roles`]: who is an operator
+//! - [`hook_attributes`]: what the login hook may add; [`rules`]: conditions on attributes; [`roles`]: who is an operator
 //! - [`generations`]: when a service was disabled or deleted; [`user_view`]: what a protocol may read of a user
 //! - [`factors`]: the kinds of second factors; [`contexts`]: what SAML calls them
 //! - [`factor_policy`]: who needs one, and by which rule
@@ -20,8 +20,6 @@
 
 pub mod access;
 pub mod address;
-pub mod attributes;
-pub mod authentication;
 pub mod before;
 pub mod connect;
 pub mod contexts;
@@ -34,6 +32,7 @@ pub mod factors;
 pub mod file;
 pub mod generations;
 pub mod handlers;
+pub mod hook_attributes;
 mod index;
 pub mod json;
 pub mod key;

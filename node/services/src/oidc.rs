@@ -3,21 +3,21 @@
 //! Most fields have the name and the meaning that they have in Apereo CAS; [`definition`](super::definition) reads them.
 //! Where the application hears of logouts stands in [`RegisteredService`], as for all protocols.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use castor_oidc::claims::{Claims, Names, Shape};
 use castor_oidc::jwk::Jwk;
 use castor_oidc::{Secret, redirect_uri};
-use castor_proto::ticket::Principal;
 use castor_signing::KeyKind;
 use castor_url::Url;
 use castor_util::words::hexadecimal;
 
-use super::attributes::Attributes;
-use super::authentication::Authentication;
 use super::definition::{KeyPlace, RegisteredService};
 use super::release::{Choice, PersistentId};
 use aws_lc_rs::digest::{SHA256, digest};
+use castor_user::attributes::Attributes;
+use castor_user::{AccountId, AttributeOrigin, User};
 use serde_json::Value;
 
 /// The scope that makes a request one of OpenID Connect.
@@ -245,12 +245,7 @@ impl RegisteredService {
 
     /// What the application learns about a person with these scopes; `None` if the definition cannot make a name for the
     /// person. Treat that as a refusal.
-    pub fn tell(
-        &self,
-        person: &Principal,
-        scopes: &[String],
-        names: &Names,
-    ) -> Option<PersonClaims> {
+    pub fn tell(&self, person: &User, scopes: &[String], names: &Names) -> Option<PersonClaims> {
         let terms = self.oidc.as_ref()?;
         let released = self.release(person, &terms.client_id)?;
         let scopes: Vec<&str> = scopes
@@ -258,17 +253,29 @@ impl RegisteredService {
             .map(String::as_str)
             .filter(|scope| terms.permits(scope))
             .collect();
-        let mut claims = if !terms.has_openid {
-            names.select(names_of(&released.attributes), &released.attributes)
-        } else if !scopes.contains(&OPENID) {
-            Claims::new()
-        } else if terms.has_scopes() {
-            self.claims(person, &scopes, names, true)
-        } else {
-            let mut claims = names.select(names_of(&released.attributes), &released.attributes);
-            claims.extend(self.claims(person, &scopes, names, false));
-            claims
+        let select = |user: &User, released: &Attributes| {
+            if !terms.has_openid {
+                names.select(names_of(released), released)
+            } else if !scopes.contains(&OPENID) {
+                Claims::new()
+            } else if terms.has_scopes() {
+                self.claims(user, &scopes, names, true)
+            } else {
+                let mut claims = names.select(names_of(released), released);
+                claims.extend(self.claims(user, &scopes, names, false));
+                claims
+            }
         };
+        let mut claims = select(person, &released.attributes);
+        let mut is_own_email = true;
+        if let Cow::Owned(account) = account_part(person) {
+            let own = self
+                .release(&account, &terms.client_id)
+                .map(|own| select(&account, &own.attributes))
+                .unwrap_or_default();
+            is_own_email = own.get("email") == claims.get("email");
+            restrict_to_account(&mut claims, &own);
+        }
         let username =
             (!matches!(terms.subject, Subject::Pairwise { .. })).then(|| released.user.clone());
         // Some applications take it for the account.
@@ -280,7 +287,7 @@ impl RegisteredService {
         if let Some(address) = claims
             .get("email")
             .and_then(Value::as_str)
-            .filter(|_| terms.has_openid)
+            .filter(|_| terms.has_openid && is_own_email)
             && !is_from_upstream(person, address)
         {
             claims
@@ -300,13 +307,7 @@ impl RegisteredService {
     }
 
     /// The claims that scopes bring. The definition may have its own for some; `with_usual` adds those of all others.
-    fn claims(
-        &self,
-        person: &Principal,
-        scopes: &[&str],
-        names: &Names,
-        with_usual: bool,
-    ) -> Claims {
+    fn claims(&self, person: &User, scopes: &[&str], names: &Names, with_usual: bool) -> Claims {
         let policies = self.release.policies.iter();
         let own = policies.filter_map(|policy| match &policy.choice {
             Choice::Scope(own) => Some(own),
@@ -322,14 +323,14 @@ impl RegisteredService {
             }
         }
         for scope in usual.into_iter().filter(|_| with_usual) {
-            claims.extend(names.select(names.of_scope(scope), &person.attributes));
+            claims.extend(names.select(names.of_scope(scope), &person.releasable_attributes()));
         }
         claims
     }
 }
 
 /// `None` if the id is unknown: the name in its place would be another account at the client.
-fn stable_subject(user: &Principal) -> Option<String> {
+fn stable_subject(user: &User) -> Option<String> {
     const DIGITS: usize = 32;
     let hash = |text: &str| {
         hexadecimal(digest(&SHA256, text.as_bytes()).as_ref())
@@ -337,28 +338,57 @@ fn stable_subject(user: &Principal) -> Option<String> {
             .take(DIGITS)
             .collect()
     };
-    let login = Authentication::of(user);
-    match login.account_id() {
-        Some(id) => Some(hash(id)),
-        None if !login.has_source_without_ids() => None,
+    let name = user.name.as_str();
+    match &user.login.account_id {
+        AccountId::Known(id) => Some(hash(id)),
+        AccountId::Unknown => None,
         // A user name must not pass for the hash of another user's id.
-        None if user.id.len() == DIGITS && user.id.bytes().all(|b| b.is_ascii_hexdigit()) => {
-            Some(hash(&user.id))
+        AccountId::NotSupported
+            if name.len() == DIGITS && name.bytes().all(|b| b.is_ascii_hexdigit()) =>
+        {
+            Some(hash(name))
         }
-        None => Some(user.id.clone()),
+        AccountId::NotSupported => Some(name.to_owned()),
+    }
+}
+
+/// What the source of the account has asserted. For a user without a local account, that source is the IdP.
+fn account_part(user: &User) -> Cow<'_, User> {
+    let own = user.without(AttributeOrigin::Hook);
+    if user.login.upstream().is_some_and(|login| login.has_account) {
+        Cow::Owned(own.without(AttributeOrigin::Idp).into_owned())
+    } else {
+        own
+    }
+}
+
+/// Clients link accounts by user name and by verified addresses. Those claims must follow from the account's `own` claims.
+fn restrict_to_account(claims: &mut Claims, own: &Claims) {
+    match own.get(USER_NAME) {
+        Some(name) => claims.insert(USER_NAME.to_owned(), name.clone()),
+        None => claims.remove(USER_NAME),
+    };
+    for (value, flag) in [
+        ("email", EMAIL_VERIFIED),
+        ("phone_number", "phone_number_verified"),
+    ] {
+        if claims.get(value) == own.get(value) {
+            match own.get(flag) {
+                Some(is_verified) => claims.insert(flag.to_owned(), is_verified.clone()),
+                None => claims.remove(flag),
+            };
+        } else if claims.get(flag) != Some(&Value::Bool(false)) {
+            claims.remove(flag);
+        }
     }
 }
 
 /// Whether an IdP has sent this value. Castor does not know then whether it is verified.
-fn is_from_upstream(user: &Principal, value: &str) -> bool {
-    let added = Authentication::of(user)
-        .upstream()
-        .unwrap_or_default()
-        .added;
+fn is_from_upstream(user: &User, value: &str) -> bool {
     let mut sent = user
         .attributes
         .iter()
-        .filter(|(name, _)| added.contains(name));
+        .filter(|(name, _)| user.attributes.origin(name) == AttributeOrigin::Idp);
     sent.any(|(_, values)| values.iter().any(|one| one == value))
 }
 
@@ -367,14 +397,14 @@ fn names_of(attributes: &Attributes) -> impl Iterator<Item = &str> {
 }
 
 impl ScopeClaims {
-    fn select(&self, person: &Principal, names: &Names) -> Claims {
+    fn select(&self, person: &User, names: &Names) -> Claims {
         let mut names = names.clone();
         names.attributes.extend(self.attributes.iter().cloned());
         let claims = match &self.scope {
             Some(scope) if self.claims.is_empty() => names.of_scope(scope),
             _ => self.claims.iter().map(String::as_str).collect(),
         };
-        names.select(claims, &person.attributes)
+        names.select(claims, &person.releasable_attributes())
     }
 }
 
@@ -395,16 +425,14 @@ fn is_within(uri: &str, domain: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authentication::AuthenticationMut;
 
     fn subject(name: &str, id: Option<&str>) -> Option<String> {
-        let mut user = Principal {
-            id: name.to_owned(),
-            attributes: Vec::new(),
+        let mut user = crate::testing::stored_user(name, Vec::new());
+        user.login.account_id = match id {
+            Some("") => AccountId::NotSupported,
+            Some(id) => AccountId::Known(id.to_owned()),
+            None => AccountId::Unknown,
         };
-        if let Some(id) = id {
-            AuthenticationMut::of(&mut user).set_account_id(id);
-        }
         stable_subject(&user)
     }
 

@@ -2,7 +2,7 @@
 //! again.
 
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::Principal;
+use castor_user::User;
 
 use super::pattern::Pattern;
 use super::rules::{Condition, Truth};
@@ -11,7 +11,7 @@ use super::rules::{Condition, Truth};
 #[derive(Debug, Clone, Copy)]
 pub struct SessionFacts<'a> {
     /// The person whose session it is.
-    pub principal: &'a Principal,
+    pub principal: &'a User,
     /// When the credentials were accepted.
     pub authenticated_at: WallMs,
     /// When it was used last.

@@ -3,9 +3,8 @@
 use std::borrow::Cow;
 
 use castor_config::{Config, Operator};
-use castor_proto::ticket::Principal;
+use castor_user::{AttributeOrigin, User};
 
-use super::authentication::{Authentication, AuthenticationMut, without_hook_attributes};
 use super::rules::{Condition, Truth, is_listed};
 
 /// Which lists of `[console]` have a user.
@@ -21,8 +20,8 @@ pub struct Roles {
 
 impl Roles {
     /// The roles of a user. Attributes from an IdP count only with `grants_rights`, and those of the login hook never.
-    pub fn of(user: &Principal, config: &Config) -> Self {
-        let own = without_hook_attributes(user);
+    pub fn of(user: &User, config: &Config) -> Self {
+        let own = user.without(AttributeOrigin::Hook);
         let user = trusted_part(&own, config);
         let is_in = |list: &[Operator]| {
             user.as_ref()
@@ -43,14 +42,11 @@ impl Roles {
 }
 
 /// The entries of `console.admins` and `console.viewers` that may hold because of what the IdP sent, as attribute and value.
-pub fn find_upstream_roles(user: &Principal, config: &Config) -> Vec<(String, String)> {
+pub fn find_upstream_roles(user: &User, config: &Config) -> Vec<(String, String)> {
     let Some(user) = trusted_part(user, config) else {
         return Vec::new();
     };
-    let added = Authentication::of(&user)
-        .upstream()
-        .unwrap_or_default()
-        .added;
+
     let holds = |entry: &&Operator| {
         Condition::of_entry(entry).is_some_and(|one| one.evaluate(&user).is_possible())
     };
@@ -61,7 +57,9 @@ pub fn find_upstream_roles(user: &Principal, config: &Config) -> Vec<(String, St
         .chain(&config.console.viewers)
         .filter(holds);
     let granted = entries.filter_map(|entry| match entry {
-        Operator::With { attribute, value } if added.contains(attribute) => {
+        Operator::With { attribute, value }
+            if user.attributes.origin(attribute) == AttributeOrigin::Idp =>
+        {
             Some((attribute.clone(), value.clone()))
         }
         Operator::With { .. } | Operator::Named(_) => None,
@@ -70,22 +68,18 @@ pub fn find_upstream_roles(user: &Principal, config: &Config) -> Vec<(String, St
 }
 
 /// The user without what an IdP cannot vouch for; `None` if that is everything, or the IdP is gone.
-fn trusted_part<'u>(user: &'u Principal, config: &Config) -> Option<Cow<'u, Principal>> {
-    let authentication = Authentication::of(user);
-    let Some((name, login)) = authentication.provider().zip(authentication.upstream()) else {
+fn trusted_part<'u>(user: &'u User, config: &Config) -> Option<Cow<'u, User>> {
+    let Some(login) = user.login.upstream() else {
         return Some(Cow::Borrowed(user));
     };
-    if config
-        .authn
-        .upstream
-        .0
-        .iter()
-        .find(|one| one.name == name)?
+    let mut providers = config.authn.upstream.0.iter();
+    if providers
+        .find(|one| one.name == login.provider)?
         .grants_rights
     {
         return Some(Cow::Borrowed(user));
     }
-    let mut own = login.has_account.then(|| user.clone())?;
-    AuthenticationMut::of(&mut own).remove_upstream_attributes();
-    Some(Cow::Owned(own))
+    login
+        .has_account
+        .then(|| user.without(AttributeOrigin::Idp))
 }

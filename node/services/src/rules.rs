@@ -7,12 +7,9 @@ use std::collections::BTreeSet;
 use std::ops::Not;
 
 use castor_config::{Config, Operator, SESSION_ATTRIBUTES_MAX};
-use castor_proto::ticket::Principal;
+use castor_user::name::{is_equivalent, to_nfc};
+use castor_user::{LoginMethod, UnknownAttribute, UnknownCause, User, is_reserved};
 
-use super::attributes;
-use super::authentication::{
-    Authentication, AuthenticationMut, Method, Unknown, UnknownCause, is_mark,
-};
 use super::pattern::Pattern;
 
 /// The attribute under which access rules see the login method, as in Apereo CAS.
@@ -121,43 +118,35 @@ impl<'a> Condition<'a> {
     }
 
     /// Whether it holds for a user.
-    pub fn evaluate(self, user: &Principal) -> Truth {
+    pub fn evaluate(self, user: &User) -> Truth {
         let is_read = |name: &str| match self.test {
             Test::Matches(_) => name.eq_ignore_ascii_case(self.attribute),
             Test::Equals(_) => name == self.attribute,
         };
-        let values = user
-            .attributes
+        let attributes = user.attributes_for_rule(self.attribute);
+        let values = attributes
             .iter()
             .filter(|(name, _)| is_read(name))
             .flat_map(|(_, values)| values);
         match Truth::any(values.map(|value| self.test(value))) {
-            Truth::False if !is_mark(self.attribute) => Authentication::of(user)
-                .unknown(self.attribute)
-                .map_or(Truth::False, |unknown| self.look_up(unknown.results)),
+            Truth::False if !is_reserved(self.attribute) => user
+                .attributes
+                .find_unknown(self.attribute)
+                .map_or(Truth::False, |unknown| self.look_up(&unknown.results)),
             known => known,
         }
     }
 
     /// The same for access and SSO participation rules, which also see the login method.
-    pub(crate) fn evaluate_with_method(self, user: &Principal) -> Truth {
+    pub(crate) fn evaluate_with_method(self, user: &User) -> Truth {
         if !self.attribute.eq_ignore_ascii_case(CREDENTIAL_TYPE) {
             return self.evaluate(user);
         }
-        let method = match Authentication::of(user).method() {
-            Method::Password => Some("UsernamePasswordCredential"),
-            Method::Passkey => Some("WebAuthnCredential"),
-            // The login has stored the attribute.
-            Method::Upstream(_) => None,
-        };
-        let values = attributes::get(&user.attributes, CREDENTIAL_TYPE).unwrap_or_default();
-        Truth::any(
-            values
-                .iter()
-                .map(String::as_str)
-                .chain(method)
-                .map(|value| self.test(value)),
-        )
+        match user.login.method {
+            LoginMethod::Password => self.test("UsernamePasswordCredential"),
+            LoginMethod::Passkey { .. } => self.test("WebAuthnCredential"),
+            LoginMethod::Upstream(_) => self.test("ClientCredential"),
+        }
     }
 
     fn test(self, value: &str) -> Truth {
@@ -189,15 +178,36 @@ impl<'a> Condition<'a> {
 }
 
 /// Whether a list of user names and `attribute=value` entries has this user.
-pub fn is_listed(list: &[Operator], user: &Principal) -> Truth {
-    Truth::any(list.iter().map(|entry| match Condition::of_entry(entry) {
-        Some(condition) => condition.evaluate(user),
-        None => entry.has_name(&user.id).into(),
+pub fn is_listed(list: &[Operator], user: &User) -> Truth {
+    Truth::any(list.iter().map(|entry| match entry {
+        Operator::Named(name) => has_name(user, name),
+        Operator::With { .. } => {
+            Condition::of_entry(entry).map_or(Truth::False, |condition| condition.evaluate(user))
+        }
     }))
 }
 
+/// Whether a name in the configuration is that of a user.
+fn has_name(user: &User, listed: &str) -> Truth {
+    let name = user.name.as_str();
+    if listed == name || to_nfc(listed) == name {
+        Truth::True
+    } else if !is_equivalent(listed, name) {
+        Truth::False
+    } else if user
+        .login
+        .upstream()
+        .is_some_and(|login| !login.has_account)
+    {
+        // The IdP may have another user with the listed form. An account source cannot.
+        Truth::Unknown
+    } else {
+        Truth::True
+    }
+}
+
 /// The same for a list in which `*` means everybody.
-pub fn is_selected(list: &[Operator], user: &Principal) -> Truth {
+pub fn is_selected(list: &[Operator], user: &User) -> Truth {
     let has_all = list
         .iter()
         .any(|entry| matches!(entry, Operator::Named(name) if name == "*"));
@@ -222,7 +232,7 @@ pub fn conditions_of(config: &Config) -> impl Iterator<Item = Condition<'_>> {
 }
 
 /// Removes the largest attributes until the rest fits into a session, and stores what `conditions` say about them.
-pub fn fit_into_session<'a>(user: &mut Principal, conditions: impl Iterator<Item = Condition<'a>>) {
+pub fn fit_into_session<'a>(user: &mut User, conditions: impl Iterator<Item = Condition<'a>>) {
     let oversized = find_oversized(user);
     if oversized.is_empty() {
         return;
@@ -244,26 +254,27 @@ pub fn fit_into_session<'a>(user: &mut Principal, conditions: impl Iterator<Item
             }
         }
     }
-    user.attributes
-        .retain(|(name, _)| !oversized.contains(name));
-    for (attribute, results) in oversized.iter().zip(&results) {
+    let mut unknown = Vec::new();
+    for (attribute, results) in oversized.into_iter().zip(results) {
         // Log reference: logins/large-attribute | An attribute is too large | Remove it from `attributes`
         tracing::warn!(
-            person = user.id,
+            person = user.name.as_str(),
             attribute,
             "this attribute is left out: all attributes of a user can take 32 KiB, because every session carries them"
         );
-        AuthenticationMut::of(user).add_unknown(Unknown {
-            attribute,
+        unknown.push(UnknownAttribute {
+            name: attribute,
             cause: UnknownCause::TooLarge,
             results,
         });
     }
+    user.attributes.replace_with_unknown(unknown);
 }
 
-fn find_oversized(user: &Principal) -> Vec<String> {
-    let own = user.attributes.iter().filter(|(name, _)| !is_mark(name));
-    let mut sizes: Vec<(usize, &String)> = own
+fn find_oversized(user: &User) -> Vec<String> {
+    let mut sizes: Vec<(usize, &String)> = user
+        .attributes
+        .iter()
         .map(|(name, values)| {
             (
                 name.len() + values.iter().map(String::len).sum::<usize>(),
@@ -282,6 +293,8 @@ fn find_oversized(user: &Principal) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use castor_user::attributes;
+
     use super::*;
     use crate::pattern::Extent;
 
@@ -289,16 +302,13 @@ mod tests {
         Pattern::compile(source, Extent::Part, false).unwrap()
     }
 
-    fn user_in(groups: usize) -> Principal {
+    fn user_in(groups: usize) -> User {
         let groups = (0..groups).map(|n| format!("cn=group-{n},ou=groups,dc=example,dc=edu"));
         let attributes = vec![
             ("memberOf".to_owned(), groups.collect()),
             ("mail".to_owned(), vec!["j@example.edu".to_owned()]),
         ];
-        Principal {
-            id: "jane".to_owned(),
-            attributes,
-        }
+        crate::testing::stored_user("jane", attributes)
     }
 
     #[test]
@@ -323,12 +333,12 @@ mod tests {
         let [first, other] = ["=group-0,", "=guests,"].map(pattern);
         for (scope, present, absent) in [
             ("memberOf", Truth::Unknown, Truth::False),
-            (Unknown::ALL, Truth::Unknown, Truth::Unknown),
-            (Unknown::ABSENT, Truth::False, Truth::Unknown),
+            (UnknownAttribute::ALL, Truth::Unknown, Truth::Unknown),
+            (UnknownAttribute::ABSENT, Truth::False, Truth::Unknown),
         ] {
             let mut jane = user_in(1);
-            AuthenticationMut::of(&mut jane)
-                .add_unknown(Unknown::new(scope, UnknownCause::SourceDown));
+            jane.attributes
+                .add_unknown(UnknownAttribute::new(scope, UnknownCause::SourceDown));
             assert_eq!(
                 Condition::matches("memberOf", &first).evaluate(&jane),
                 Truth::True

@@ -1,6 +1,8 @@
 //! Shared by the tests of this module.
 
 use castor_proto::ticket::Principal;
+use castor_user::User;
+use castor_user::attributes::Attributes;
 use http::HeaderMap;
 
 use super::access::Asking;
@@ -30,21 +32,21 @@ pub(super) fn good(extra: &str) -> RegisteredService {
 }
 
 /// A person.
-pub(super) fn person() -> Principal {
+pub(super) fn person() -> User {
     let attribute = |name: &str, values: &[&str]| {
         let values = values.iter().map(|v| (*v).to_owned());
         (name.to_owned(), values.collect())
     };
-    Principal {
-        id: "mLee7".into(),
-        attributes: vec![
+    stored_user(
+        "mLee7",
+        vec![
             attribute("mail", &["M.Lee@example.edu"]),
             attribute("role", &["staff", "R&D"]),
             attribute("memberOf", &["cn=lab,ou=physics,o=x", "plain"]),
             attribute("user", &["evil"]),
             attribute("empty", &[]),
         ],
-    }
+    )
 }
 
 /// A request at this time, without an address.
@@ -54,4 +56,12 @@ pub(super) fn at(now: u64, headers: &HeaderMap) -> Asking<'_> {
         address: None,
         headers,
     }
+}
+
+/// The user of a session that has stored these attributes and login facts.
+pub(super) fn stored_user(name: &str, attributes: Attributes) -> User {
+    User::decode(Principal {
+        id: name.to_owned(),
+        attributes,
+    })
 }

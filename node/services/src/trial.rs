@@ -6,23 +6,21 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::Principal;
 use http::HeaderMap;
 
 use super::RegisteredService;
 use super::access::{Access, Asking};
-use super::authentication::Authentication;
 use super::definition::{Protocol, Standing};
 use super::factor_policy::{Demand, Entry, Why, general};
 use super::factors::Factor;
 use super::registry::{Snapshot, Uncovered};
 use super::release::{AttributeRelease, Choice, Condition, Released};
 use super::rules::fit_into_session;
-use crate::authentication::AuthenticationMut;
 use crate::oidc::Subject;
 use castor_api::saml::{NameId, SamlTrial};
 use castor_config as config;
 use castor_oidc::claims::Names;
+use castor_user::{AccountId, User};
 
 const ONLY_IDPS: &str = "it allows only external IdPs, not passwords (`exclusive` in its delegatedAuthenticationPolicy)";
 
@@ -41,7 +39,7 @@ pub struct TrialPerson {
     /// The name as typed.
     pub name: String,
     /// The person, and the handler that knows them.
-    pub known: Option<(Principal, &'static str)>,
+    pub known: Option<(User, &'static str)>,
     /// From where they come, if that matters.
     pub address: Option<IpAddr>,
     /// What all applications demand of second factors.
@@ -204,7 +202,7 @@ pub fn at_client(
         .and_then(|(service, (person, _))| {
             let (terms, mut user) = (service.oidc.as_ref()?, as_in_session(&person));
             // A trial has the attributes of an account, but not its id.
-            AuthenticationMut::of(&mut user).set_account_id("");
+            user.login.account_id = AccountId::NotSupported;
             let mut told = service.tell(&user, &terms.scopes, names)?;
             if matches!(terms.subject, Subject::Stable) {
                 told.claims.insert(
@@ -279,7 +277,7 @@ fn person(service: &RegisteredService, url: &str, user: TrialPerson, now: WallMs
     Person {
         released: service.release(&as_in_session(principal), url),
         demand: refused.is_none().then(demand),
-        name: principal.id.clone(),
+        name: principal.name.to_string(),
         name_id: None,
         warning: None,
         refused,
@@ -287,7 +285,7 @@ fn person(service: &RegisteredService, url: &str, user: TrialPerson, now: WallMs
 }
 
 /// The user without the attributes that no session could release.
-pub fn as_in_session(user: &Principal) -> Principal {
+pub fn as_in_session(user: &User) -> User {
     let mut user = user.clone();
     fit_into_session(&mut user, std::iter::empty());
     user
@@ -296,7 +294,7 @@ pub fn as_in_session(user: &Principal) -> Principal {
 /// The second factor that a person needs at an application, with a request that asks for none itself.
 fn factor_needed(
     service: &RegisteredService,
-    principal: &Principal,
+    principal: &User,
     user: &TrialPerson,
     now: WallMs,
 ) -> Demand {
@@ -318,7 +316,7 @@ fn factor_needed(
 /// Why a person is refused at an application, for a request without headers.
 fn refused(
     service: &RegisteredService,
-    principal: &Principal,
+    principal: &User,
     handler: &'static str,
     asking: &Asking<'_>,
 ) -> Option<TrialRefusal> {
@@ -331,18 +329,18 @@ fn refused(
 }
 
 /// The rule by which a service has refused a user, in the words of a trial. It has none of the user's values.
-pub fn describe_rule(service: &RegisteredService, principal: &Principal, handler: &str) -> String {
+pub fn describe_rule(service: &RegisteredService, principal: &User, handler: &str) -> String {
     match objection(service, principal, handler) {
         TrialRefusal::Password => ONLY_IDPS.to_owned(),
         other => other.to_string(),
     }
 }
 
-fn objection(service: &RegisteredService, principal: &Principal, handler: &str) -> TrialRefusal {
+fn objection(service: &RegisteredService, principal: &User, handler: &str) -> TrialRefusal {
     if !service.handlers.admit(handler) {
         return TrialRefusal::Handler(handler.to_owned());
     }
-    match Authentication::of(principal).provider() {
+    match principal.login.provider() {
         way if service.takes_way(way) => TrialRefusal::Rules(service.access.objections(principal)),
         None => TrialRefusal::Password,
         Some(name) => TrialRefusal::Provider(name.to_owned()),

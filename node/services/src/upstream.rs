@@ -1,9 +1,7 @@
 //! Which upstream IdPs a service accepts.
 
-use castor_proto::ticket::Principal;
-
 use super::RegisteredService;
-use super::authentication::{Authentication, Method};
+use castor_user::{LoginMethod, User};
 
 /// What Apereo CAS calls the handler of such a sign-in. Sessions of people without an account have it.
 pub const HANDLER: &str = castor_config::upstream::HANDLER;
@@ -37,17 +35,17 @@ impl RegisteredService {
 
     /// Whether it takes the way in which somebody has signed in. After a provider, the session has the handler of the account,
     /// which ends it when the person leaves; rules see [`HANDLER`].
-    pub(crate) fn takes_sign_in(&self, principal: &Principal, handler: &str) -> bool {
-        let provider = Authentication::of(principal).provider();
+    pub(crate) fn takes_sign_in(&self, principal: &User, handler: &str) -> bool {
+        let provider = principal.login.provider();
         self.takes_way_of(principal) && (provider.is_some() || self.handlers.admit(handler))
     }
 
     /// The same without the handler, which another sign-in would not change.
-    pub(crate) fn takes_way_of(&self, principal: &Principal) -> bool {
-        match Authentication::of(principal).method() {
-            Method::Upstream(provider) => self.takes_way(Some(provider)),
-            Method::Passkey if self.handlers.wants_password => false,
-            Method::Passkey | Method::Password => self.takes_way(None),
+    pub(crate) fn takes_way_of(&self, principal: &User) -> bool {
+        match &principal.login.method {
+            LoginMethod::Upstream(login) => self.takes_way(Some(&login.provider)),
+            LoginMethod::Passkey { .. } if self.handlers.wants_password => false,
+            LoginMethod::Passkey { .. } | LoginMethod::Password => self.takes_way(None),
         }
     }
 }

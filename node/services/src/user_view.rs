@@ -1,10 +1,9 @@
 //! A user as one service sees them. The protocols get this view, and never the attributes of a session.
 
 use castor_oidc::claims::Names;
-use castor_proto::ticket::Principal;
+use castor_user::{LoginMethod, User, UserKey, UserName};
 
 use super::RegisteredService;
-use super::authentication::{Authentication, Method};
 use super::contexts::Context;
 use super::oidc::{OPENID, PersonClaims};
 use super::release::{Provider, Released};
@@ -13,13 +12,13 @@ use super::release::{Provider, Released};
 #[derive(Clone, Copy)]
 pub struct UserView<'a> {
     service: &'a RegisteredService,
-    user: &'a Principal,
+    user: &'a User,
     releases_attributes: bool,
 }
 
 impl<'a> UserView<'a> {
     /// The view of a service that the user may use.
-    pub fn new(service: &'a RegisteredService, user: &'a Principal) -> Self {
+    pub fn new(service: &'a RegisteredService, user: &'a User) -> Self {
         Self {
             service,
             user,
@@ -28,7 +27,7 @@ impl<'a> UserView<'a> {
     }
 
     /// A view that releases only the user's name at the service. A logout needs it, also after access was withdrawn.
-    pub fn name_only(service: &'a RegisteredService, user: &'a Principal) -> Self {
+    pub fn name_only(service: &'a RegisteredService, user: &'a User) -> Self {
         Self {
             releases_attributes: false,
             ..Self::new(service, user)
@@ -36,8 +35,8 @@ impl<'a> UserView<'a> {
     }
 
     /// The user name at Castor, for the audit log and the user's own pages.
-    pub fn name(self) -> &'a str {
-        &self.user.id
+    pub fn name(self) -> &'a UserName {
+        &self.user.name
     }
 
     /// The service.
@@ -46,8 +45,8 @@ impl<'a> UserView<'a> {
     }
 
     /// The first factor of the login.
-    pub fn method(self) -> Method<'a> {
-        Authentication::of(self.user).method()
+    pub fn method(self) -> &'a LoginMethod {
+        &self.user.login.method
     }
 
     /// Whether the login satisfies an authentication context.
@@ -107,8 +106,8 @@ impl<'a> UserView<'a> {
 
     /// Whether a released name is one of the user's own values, in any case, and so no pseudonym.
     pub fn has_value(self, text: &str) -> bool {
-        let text = text.to_lowercase();
+        let text = UserKey::of(text);
         let mut values = self.user.attributes.iter().flat_map(|(_, values)| values);
-        values.any(|value| value.to_lowercase() == text)
+        values.any(|value| UserKey::of(value) == text)
     }
 }

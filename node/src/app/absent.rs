@@ -19,9 +19,9 @@ use tokio::time::sleep;
 use super::directories::{Trouble, Troubles};
 use castor_authn::ldap::LdapAuthenticator;
 use castor_authn::sql::SqlAuthenticator;
-use castor_authn::{Authenticator as _, Identity, Rejection, Verdict};
+use castor_authn::{Authenticator as _, Rejection, Verdict};
 use castor_operators::admin::{Actor, Admin, Filter, LIMIT_MAX};
-use castor_services::authentication::Authentication;
+use castor_user::{AccountId, User};
 use castor_util::lists::are_few;
 
 /// Longest time before the second look for a missing user.
@@ -41,7 +41,7 @@ enum Source<'a> {
 
 /// What a source says of one user.
 enum Presence {
-    Active(Identity),
+    Active(AccountId),
     Disabled,
     Missing,
 }
@@ -67,14 +67,14 @@ impl Source<'_> {
                 [] => Ok(Presence::Missing),
                 [entry] if is_disabled(entry) => Ok(Presence::Disabled),
                 [entry] => Ok(Presence::Active(one.identity(entry))),
-                _ => Ok(Presence::Active(Identity::Untold)),
+                _ => Ok(Presence::Active(AccountId::Unknown)),
             },
             Self::Database(one) => match one.admit(name).await {
                 Verdict::Accepted(_, details) => Ok(Presence::Active(details.identity)),
                 Verdict::Rejected(Rejection::UnknownUser) => Ok(Presence::Missing),
                 Verdict::Rejected(Rejection::Disabled) => Ok(Presence::Disabled),
                 Verdict::Unavailable(error) => Err(error),
-                _ => Ok(Presence::Active(Identity::Untold)),
+                _ => Ok(Presence::Active(AccountId::Unknown)),
             },
         }
     }
@@ -227,10 +227,9 @@ async fn signed_in(handle: &Handle, directory: &str) -> Users {
             && tgt.handler == directory
             && is_own(&tgt.principal.id)
         {
-            let id = Authentication::of(&tgt.principal)
-                .account_id()
-                .map(str::to_owned);
-            people.entry(tgt.principal.id).or_default().extend(id);
+            let user = User::decode(tgt.principal);
+            let id = user.login.account_id.id().map(str::to_owned);
+            people.entry(user.name.into()).or_default().extend(id);
         }
         true
     });
@@ -312,7 +311,7 @@ async fn look(directory: Source<'_>, people: &Users) -> Option<Look> {
             Ok(Presence::Missing) => drop(look.missing.insert(name.clone())),
             Ok(Presence::Disabled) => drop(look.disabled.insert(name.clone())),
             // The name has a new owner.
-            Ok(Presence::Active(Identity::Id(id))) if !ids.is_empty() && !ids.contains(&id) => {
+            Ok(Presence::Active(AccountId::Known(id))) if !ids.is_empty() && !ids.contains(&id) => {
                 look.missing.insert(name.clone());
                 look.shows_people |= matches!(directory, Source::Database(_));
             }

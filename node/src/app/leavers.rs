@@ -15,8 +15,8 @@ use castor_authn::Authenticator as _;
 use castor_authn::file::{FileAuthenticator, REMOVED_AFTER};
 use castor_operators::admin::{Actor, Admin, Filter, LIMIT_MAX};
 use castor_proto::ticket::{Payload, TicketBody, TicketKind};
-use castor_services::authentication::Authentication;
 use castor_sso::factors::Factors;
+use castor_user::{User, UserName};
 
 /// Pauses between the looks: the first covers the time between a password check and the start of the session, the
 /// second the time for which a name may be missing.
@@ -101,12 +101,13 @@ fn find_old_owners(handle: &Handle, users: &FileAuthenticator) -> BTreeSet<(Stri
         if let Some(Ok(body)) = body.map(|body| TicketBody::decode(body))
             && let Payload::Tgt(tgt) = body.payload
             && tgt.handler == users.name()
-            && let Some(old) = Authentication::of(&tgt.principal).account_id()
+            && let user = User::decode(tgt.principal)
+            && let Some(old) = user.login.account_id.id()
             && users
-                .account_id(&tgt.principal.id)
+                .account_id(user.name.as_str())
                 .is_some_and(|new| new != old)
         {
-            found.insert((tgt.principal.id.clone(), old.to_owned()));
+            found.insert((user.name.to_string(), old.to_owned()));
         }
         true
     });
@@ -120,7 +121,7 @@ async fn end_passkeys(factors: Option<&Factors>, users: &FileAuthenticator) {
     };
     for name in users.leavers() {
         if users.knows(&name).await == Some(false)
-            && let Err(error) = factors.end_passkeys(&name).await
+            && let Err(error) = factors.end_passkeys(&UserName::from_stored(name)).await
         {
             tracing::warn!(%error, "a removed user may still have passkeys; run `castor factors reset` before the name is used again");
         }

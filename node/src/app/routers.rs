@@ -101,6 +101,7 @@ impl Routers {
             .with_health(health.clone())
             .with_factors(factors)
             .with_upstreams(&sso)
+            .with_chain(&sso.authn)
             .with_people(sso.authn.handlers());
         let actuator = Actuator::new(actuator::Parts {
             admin: admin.clone(),
@@ -122,7 +123,7 @@ impl Routers {
             http: routes::router(&sso, requests, body_limit, others, probes),
             ops: health::router(&health, metrics, live, over_tcp),
             admin: for_operators(Access::Socket),
-            help_desk: admin.clone().with_chain(&sso.authn).help_desk_router(),
+            help_desk: admin.clone().help_desk_router(),
             sso,
             operators: admin,
             health,

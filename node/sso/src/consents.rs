@@ -13,9 +13,8 @@ use miniz_oxide::deflate::compress_to_vec;
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use serde::{Deserialize, Serialize};
 
-use castor_authn::Identity;
-use castor_authn::spelling::folded;
 use castor_cluster::documents::{CONSENT, Change, ChangeRefusal, Documents, Seen};
+use castor_user::{AccountId, User, UserName};
 use castor_util::boxed;
 
 /// What a node tells the others that asks people, and remembers what they say.
@@ -69,7 +68,7 @@ pub struct Allowed {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answers {
     /// The user name.
-    pub person: String,
+    pub person: UserName,
     /// The id that a source has for the person; empty where the name has to do.
     #[serde(default)]
     pub owner: String,
@@ -146,12 +145,12 @@ impl Answers {
     }
 
     /// Whether these are the answers of the person who has the name now.
-    fn are_of(&self, identity: &Identity) -> bool {
+    fn are_of(&self, identity: &AccountId) -> bool {
         match identity {
-            Identity::Id(id) => self.owner == *id,
-            Identity::Name => self.owner.is_empty(),
+            AccountId::Known(id) => self.owner == *id,
+            AccountId::NotSupported => self.owner.is_empty(),
             // People would be asked again and again while a directory is silent.
-            Identity::Untold => true,
+            AccountId::Unknown => true,
         }
     }
 
@@ -195,9 +194,21 @@ impl Answers {
 }
 
 /// Where the answers of a person are. The name itself stays out of the place, which is not sealed.
-fn place(person: &str) -> Id {
-    let mut hasher = blake3::Hasher::new_derive_key("castor 2026 consent v1");
-    hasher.update(folded(person).as_bytes());
+fn place(person: &UserName) -> Id {
+    derive_place("castor 2026 consent v1", person.key().as_bytes())
+}
+
+/// Where they are if a user whose name differs only in case has taken that place.
+fn exact_place(user: &UserName) -> Id {
+    derive_place(
+        "castor 2026 consent by exact name v1",
+        user.as_str().as_bytes(),
+    )
+}
+
+fn derive_place(context: &str, name: &[u8]) -> Id {
+    let mut hasher = blake3::Hasher::new_derive_key(context);
+    hasher.update(name);
     let mut digest = [0; 16];
     hasher.finalize_xof().fill(&mut digest);
     Id::new(CONSENT, format!("{:032x}", u128::from_be_bytes(digest)))
@@ -213,8 +224,29 @@ impl Consents {
         Self(documents)
     }
 
-    fn latest(&self, person: &str) -> Option<Version> {
-        let latest = self.0.versions().read().latest(&place(person)).cloned();
+    /// The id of a user's document, and its latest version.
+    fn locate(&self, user: &UserName, account: &AccountId) -> (Id, Option<Version>) {
+        let (exact, usual) = (exact_place(user), place(user));
+        if let Some(version) = self.latest(&exact) {
+            return (exact, Some(version));
+        }
+        let version = self.latest(&usual);
+        match version.as_ref().map(|version| self.open(version)) {
+            Some(Ok(answers))
+                if answers.person != *user && account.id() != Some(&answers.owner) =>
+            {
+                (exact, None)
+            }
+            _ => (usual, version),
+        }
+    }
+
+    fn read(&self, user: &UserName, account: &AccountId) -> Option<Answers> {
+        self.open(&self.locate(user, account).1?).ok()
+    }
+
+    fn latest(&self, id: &Id) -> Option<Version> {
+        let latest = self.0.versions().read().latest(id).cloned();
         latest.filter(|version| version.content().is_some())
     }
 
@@ -224,18 +256,21 @@ impl Consents {
     }
 
     /// What somebody has allowed under this name, whoever that was; `None` if there is nothing that this node can read.
-    pub fn under(&self, person: &str) -> Option<Answers> {
-        self.open(&self.latest(person)?).ok()
+    pub fn under(&self, person: &UserName) -> Option<Answers> {
+        self.read(person, &AccountId::Unknown)
     }
 
     /// When a user last took back the consent for a client.
-    pub fn revoked_at(&self, user: &str, client_id: &str) -> Option<u64> {
-        self.under(user)?.revoked.get(client_id).copied()
+    pub fn revoked_at(&self, user: &User, client_id: &str) -> Option<u64> {
+        self.read(&user.name, &user.login.account_id)?
+            .revoked
+            .get(client_id)
+            .copied()
     }
 
     /// What a person has allowed.
-    pub fn of(&self, person: &str, identity: &Identity) -> Vec<Allowed> {
-        let answers = self.under(person);
+    pub fn of(&self, person: &UserName, identity: &AccountId) -> Vec<Allowed> {
+        let answers = self.read(person, identity);
         let answers = answers.filter(|answers| answers.are_of(identity));
         answers.map(|answers| answers.allowed).unwrap_or_default()
     }
@@ -255,11 +290,14 @@ impl Consents {
     /// Whether a person has allowed all this. `identify` asks the directory, and only if it matters.
     pub async fn cover(
         &self,
-        person: &str,
+        user: &User,
         wanted: &Disclosure,
-        identify: impl Future<Output = Identity>,
+        identify: impl Future<Output = AccountId>,
     ) -> bool {
-        match self.under(person).filter(|answers| answers.cover(wanted)) {
+        match self
+            .read(&user.name, &user.login.account_id)
+            .filter(|answers| answers.cover(wanted))
+        {
             Some(answers) => answers.are_of(&identify.await),
             None => false,
         }
@@ -272,8 +310,8 @@ impl Consents {
     #[boxed]
     pub async fn allow(
         &self,
-        person: &str,
-        identity: &Identity,
+        person: &UserName,
+        identity: &AccountId,
         allowed: Allowed,
     ) -> Result<(), ChangeRefusal> {
         let add = |answers: &mut Answers| answers.add(allowed.clone());
@@ -287,8 +325,8 @@ impl Consents {
     #[boxed]
     pub async fn take_back(
         &self,
-        person: &str,
-        identity: &Identity,
+        person: &UserName,
+        identity: &AccountId,
         application: &str,
         now: u64,
     ) -> Result<(), ChangeRefusal> {
@@ -301,9 +339,9 @@ impl Consents {
     /// # Errors
     /// [`ChangeRefusal`]
     #[boxed]
-    pub async fn forget(&self, person: &str) -> Result<(), ChangeRefusal> {
+    pub async fn forget(&self, person: &UserName) -> Result<(), ChangeRefusal> {
         let forget = Change {
-            id: place(person),
+            id: self.locate(person, &AccountId::Unknown).0,
             content: None,
             seen: Seen::Any,
         };
@@ -312,12 +350,12 @@ impl Consents {
 
     async fn change(
         &self,
-        person: &str,
-        identity: &Identity,
+        person: &UserName,
+        identity: &AccountId,
         change: impl Fn(&mut Answers),
     ) -> Result<(), ChangeRefusal> {
         for _ in 0..ATTEMPTS {
-            let latest = self.latest(person);
+            let (id, latest) = self.locate(person, identity);
             let before = latest.as_ref().map(|version| self.open(version));
             let before = before.transpose().map_err(ChangeRefusal::Wrong)?;
             let mut answers = before
@@ -329,7 +367,7 @@ impl Consents {
             person.clone_into(&mut answers.person);
             change(&mut answers);
             let wanted = Change {
-                id: place(person),
+                id,
                 content: answers.write(),
                 seen: latest.map_or(Seen::Nothing, |one| Seen::Version(one.stamp().clone())),
             };
@@ -382,17 +420,17 @@ mod tests {
 
     #[test]
     fn only_the_same_person_has_the_answers_under_a_name() {
-        let id = |value: &str| Identity::new("ldap", value);
+        let id = |value: &str| AccountId::new("ldap", value);
         let owned = |owner: &str| Answers {
             owner: owner.to_owned(),
             ..Answers::default()
         };
         assert!(owned("ldap:7").are_of(&id("7")));
         assert!(!owned("ldap:7").are_of(&id("8")));
-        assert!(!owned("ldap:7").are_of(&Identity::Name));
-        assert!(owned("ldap:7").are_of(&Identity::Untold));
+        assert!(!owned("ldap:7").are_of(&AccountId::NotSupported));
+        assert!(owned("ldap:7").are_of(&AccountId::Unknown));
         assert!(!owned("").are_of(&id("7")));
-        assert!(owned("").are_of(&Identity::Name));
+        assert!(owned("").are_of(&AccountId::NotSupported));
     }
 
     #[test]
@@ -401,7 +439,7 @@ mod tests {
         let scopes = ["openid", "profile", "email", "offline_access"];
         let mut answers = Answers {
             revoked: Default::default(),
-            person: "casuser".to_owned(),
+            person: UserName::from_stored("casuser"),
             owner: "ldap:0f2c4b8e-5f0a-4a63-9b9c-5d1e7c1f6a55".to_owned(),
             allowed: Vec::new(),
         };

@@ -6,7 +6,7 @@ use castor_authn::attributes::Source;
 use castor_authn::password::HashPool;
 use castor_authn::sql::SqlAuthenticator;
 use castor_authn::{Authenticator as _, Credential, Verdict};
-use castor_proto::ticket::Principal;
+use castor_user::{Account, UserName};
 
 use crate::support::database::{Database, USER};
 
@@ -50,7 +50,7 @@ impl Server {
             source.admit(name).await,
         ];
         let [login, lookup] = verdicts.map(|verdict| match verdict {
-            Verdict::Accepted(user, _) => user.id,
+            Verdict::Accepted(user, _) => user.name.into(),
             Verdict::Rejected(reason) | Verdict::Told(reason) => reason.as_str().to_owned(),
             other => format!("{other:?}"),
         });
@@ -70,9 +70,9 @@ impl Server {
 
 /// Returns the attributes, `unknown`, or the error.
 async fn read(source: &Source, name: &str) -> String {
-    let mut user = Principal {
-        id: name.to_owned(),
-        attributes: Vec::new(),
+    let mut user = Account {
+        name: UserName::from_stored(name),
+        ..Account::default()
     };
     match source.add_to(&mut user).await {
         Ok(added) if added.is_truncated => "unknown".to_owned(),

@@ -4,7 +4,7 @@ use castor_config::upstream;
 use castor_oidc::authorization::add_query;
 use castor_saml::namespace::PROTOCOL;
 use castor_saml::xml::{self, Element, Limits, Namespace};
-use castor_services::attributes::Attributes;
+use castor_user::attributes::Attributes;
 use jiff::Timestamp;
 
 use crate::calls::{Calls, Question};

@@ -5,26 +5,23 @@
 
 use castor_authn::{AccountDetails, Admission, Admitted, Chain, Rejection};
 use castor_config::Config;
-use castor_config::upstream::{Account, HANDLER, Protocol, is_mail_claim};
-use castor_proto::ticket::Principal;
-use castor_services::attributes::{self, Attributes};
-use castor_services::authentication::{UnknownCause, is_mark};
+use castor_config::upstream::{Account as AccountMode, HANDLER, Protocol, is_mail_claim};
 use castor_services::factors::Factor;
+use castor_user::attributes::{self, Attributes};
+use castor_user::name::{has_padding, to_lower_case};
+use castor_user::{Account, AccountId, SourceAttributes, UnknownCause, UserName, is_reserved};
 use castor_util::boxed;
 
 use crate::exchange::{Cause, Claims, Failure};
 use crate::provider::Provider;
 
-/// Longest value that names a person, in bytes.
-const NAME_MAX: usize = 256;
-
 /// Somebody who may sign in.
 #[derive(Debug, Clone)]
 pub struct Person {
-    /// The account, with the attributes of the provider that come in. Without an account the handler is [`HANDLER`].
+    /// The account. Without an account the handler is [`HANDLER`].
     pub account: Admitted,
     /// The attributes that came from the provider.
-    pub added: Vec<String>,
+    pub added: Attributes,
     /// Those that the provider may have, but did not send.
     pub unknown: Vec<(String, UnknownCause)>,
     /// The id of the second factor for which the sign-in counts.
@@ -46,12 +43,12 @@ impl Provider {
         let name = self.name_in(claims)?;
         let settings = &self.settings;
         let found = match settings.account {
-            Account::Required => account(&name, people).await,
-            Account::None => self.stranger(&name, people, config).await,
+            AccountMode::Required => account(&name, people).await,
+            AccountMode::None => self.stranger(&name, people, config).await,
         };
-        let mut account = found.map_err(|it| it.of_user(&name))?;
-        let own = &mut account.principal.attributes;
-        let comes_in = |name: &String| attributes::get(own, name).is_none() && !is_mark(name);
+        let account = found.map_err(|it| it.of_user(&name))?;
+        let own = &account.principal.attributes;
+        let comes_in = |name: &String| attributes::get(own, name).is_none() && !is_reserved(name);
         let find_cause = |theirs: &str| match claims.withholds(theirs) {
             true => Some(UnknownCause::Withheld),
             false => (claims.incomplete.is_some() && claims.values(theirs).is_empty())
@@ -66,11 +63,10 @@ impl Provider {
             .collect();
         let mut added = self.attributes_in(claims);
         added.retain(|(name, _)| comes_in(name));
-        let names = added.iter().map(|(name, _)| name.clone()).collect();
-        own.extend(added);
+
         Ok(Person {
             account,
-            added: names,
+            added,
             unknown,
             factor: self.factor_in(claims),
         })
@@ -97,8 +93,8 @@ impl Provider {
         };
         let refuse = |says: String| Err(Cause::NotAllowed.because(says).of_user(value));
         // Others would trim it, or show it as the name of somebody else.
-        let is_odd = |c: char| c.is_control() || c.is_whitespace() && c != ' ';
-        if value.len() > NAME_MAX || value.trim() != value || value.contains(is_odd) {
+        let is_odd = |c: char| c.is_whitespace() && c != ' ';
+        if UserName::from_source(value).is_err() || has_padding(value) || value.contains(is_odd) {
             return refuse(format!(
                 "user: {user} is too long, or contains invalid characters"
             ));
@@ -107,8 +103,7 @@ impl Provider {
             return refuse("user: the IdP has not verified the email address".to_owned());
         }
         let value = match settings.lower_case {
-            // Unicode would turn the sign for kelvin into `k`.
-            true => value.to_ascii_lowercase(),
+            true => to_lower_case(value),
             false => value.clone(),
         };
         let hosted = claims
@@ -138,7 +133,7 @@ impl Provider {
             let groups = pattern.captures(&value)?;
             Some(groups.iter().last()??.as_str())
         });
-        match matched.filter(|name| !name.is_empty() && name.trim() == *name) {
+        match matched.filter(|name| !name.is_empty() && !has_padding(name)) {
             Some(name) => Ok(format!(
                 "{}{name}",
                 settings.prefix.as_deref().unwrap_or("")
@@ -176,7 +171,8 @@ impl Provider {
             return Err(Cause::NotAllowed.because("the user name belongs to another IdP"));
         }
         // Operators' commands take a name for the same without one of the own domains, and federations get it with one.
-        let mut spellings = vec![name, config.authn.user_name(name)];
+        let typed = config.authn.parse_typed_name(name);
+        let mut spellings = vec![name, typed.as_str()];
         let is_own = |scope: &str| {
             config
                 .saml
@@ -201,13 +197,17 @@ impl Provider {
                 }
             }
         }
-        let principal = Principal {
-            id: name.to_owned(),
-            attributes: Vec::new(),
+        let principal = Account {
+            name: UserName::from_source(name)
+                .map_err(|error| Cause::NotAllowed.because(error.to_string()))?,
+            attributes: SourceAttributes::default(),
         };
         Ok(Admitted {
             principal,
-            details: AccountDetails::default(),
+            details: AccountDetails {
+                identity: AccountId::NotSupported,
+                ..AccountDetails::default()
+            },
             handler: HANDLER,
             without: Vec::new(),
         })

@@ -6,14 +6,14 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use castor_authn::attributes::{Attributes, normalize};
-use castor_authn::credential::USERNAME_MAX;
-use castor_authn::spelling::composed;
+
 use castor_authn::{AccountDetails, Authenticator, BoxFuture, Credential, Rejection, Verdict};
 use castor_config::REST_HANDLER;
 use castor_ops::outbound::{
     Answer, CallError, Outbound, OutboundRequest, Posted, Purpose, Reach, Target,
 };
-use castor_proto::ticket::Principal;
+use castor_user::name::{normalize_name, to_nfc};
+use castor_user::{Account, AccountId, UserName};
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderValue};
 use serde_json::Value;
@@ -44,7 +44,7 @@ impl RestAuthenticator {
             return Ok(Verdict::Rejected(Rejection::UnknownUser));
         }
         let pair =
-            Zeroizing::new([&composed(credential.username()), ":", credential.password()].concat());
+            Zeroizing::new([&to_nfc(credential.username()), ":", credential.password()].concat());
         let encoded = Zeroizing::new(STANDARD.encode(&*pair));
         let mut basic = HeaderValue::try_from(["Basic ", &encoded].concat())
             .map_err(|_| CallError::Url("the credentials are not valid in a header"))?;
@@ -105,8 +105,7 @@ impl Authenticator for RestAuthenticator {
 fn read_verdict(answer: &Answer) -> Result<Verdict, RestError> {
     Ok(Verdict::Rejected(match answer.status.as_u16() {
         200 => {
-            let user = read_user(&answer.body).ok_or(RestError::NoUser)?;
-            return Ok(Verdict::Accepted(user, AccountDetails::default()));
+            return read_user(&answer.body).ok_or(RestError::NoUser);
         }
         428 => return Ok(Verdict::Told(Rejection::MustChange)),
         403 => Rejection::Disabled,
@@ -119,16 +118,14 @@ fn read_verdict(answer: &Answer) -> Result<Verdict, RestError> {
 }
 
 /// `None` if any part cannot be read, because an access rule may depend on that part.
-fn read_user(body: &[u8]) -> Option<Principal> {
+fn read_user(body: &[u8]) -> Option<Verdict> {
     let user: Value = serde_json::from_slice(body).ok()?;
     let id = match user.get("id")? {
         // A larger number has lost digits, and may equal another user's.
         Value::Number(number) => number.as_u64()?.to_string(),
-        other => composed(other.as_str()?.trim()).into_owned(),
+        other => other.as_str()?.to_owned(),
     };
-    if id.is_empty() || id.len() > USERNAME_MAX || id.contains(char::is_control) {
-        return None;
-    }
+    let name = UserName::from_source(&normalize_name(&id)).ok()?;
     let attributes = match user.get("attributes").map(without_java_type) {
         None | Some(Value::Null) => Attributes::new(),
         Some(all) => {
@@ -141,10 +138,18 @@ fn read_user(body: &[u8]) -> Option<Principal> {
                 .collect::<Option<_>>()?
         }
     };
-    Some(Principal {
-        id,
-        attributes: normalize(attributes),
-    })
+    let details = AccountDetails {
+        identity: AccountId::NotSupported,
+        stored_name: Some(id),
+        ..AccountDetails::default()
+    };
+    Some(Verdict::Accepted(
+        Account {
+            name,
+            attributes: normalize(attributes).into(),
+        },
+        details,
+    ))
 }
 
 pub(crate) fn read_values(values: &Value) -> Option<Vec<String>> {
@@ -175,21 +180,26 @@ mod tests {
 
     #[test]
     fn a_user_is_read_with_and_without_java_types() {
-        let expected = Principal {
-            id: "ada".to_owned(),
+        let read = |body: &[u8]| match read_user(body) {
+            Some(Verdict::Accepted(account, _)) => account,
+            other => panic!("{other:?}"),
+        };
+        let expected = Account {
+            name: UserName::from_stored("ada"),
             attributes: vec![
                 ("groups".to_owned(), vec!["a".to_owned(), "b".to_owned()]),
                 ("room".to_owned(), vec!["7".to_owned()]),
-            ],
+            ]
+            .into(),
         };
         for body in [
             r#"{"id": "ada", "attributes": {"room": 7, "groups": ["a", "b"], "none": null}}"#,
             r#"{"@class": "org.apereo.cas.authentication.principal.SimplePrincipal", "id": "ada", "attributes":
                 {"@class": "java.util.LinkedHashMap", "groups": ["java.util.List", ["a", "b"]], "room": ["java.util.List", [7]]}}"#,
         ] {
-            assert_eq!(read_user(body.as_bytes()).as_ref(), Some(&expected));
+            assert_eq!(read(body.as_bytes()), expected);
         }
-        assert_eq!(read_user(br#"{"id": 123}"#).unwrap().id, "123");
+        assert_eq!(read(br#"{"id": 123}"#).name.as_str(), "123");
         for body in [
             "",
             "ok",

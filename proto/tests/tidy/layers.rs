@@ -6,10 +6,11 @@ use crate::source::{File, Repository};
 
 /// The crates below `node/`, from the bottom up. Each may name those above it in this list, `castor-proto` and
 /// `castor-replication`.
-const NODE: [&str; 28] = [
+const NODE: [&str; 29] = [
     "castor-macros",
     "castor-url",
     "castor-util",
+    "castor-user",
     "castor-documents",
     "castor-factors",
     "castor-ldap-syntax",
@@ -40,7 +41,7 @@ const NODE: [&str; 28] = [
 const PROTOCOLS: [&str; 3] = ["castor-cas", "castor-oidc-provider", "castor-saml-idp"];
 
 /// What knows no other crate of the house besides the wire format and `SHARED`.
-const PURE: usize = 10;
+const PURE: usize = 11;
 
 /// The crates that those may use.
 const SHARED: [&str; 5] = [

@@ -20,6 +20,7 @@ mod metrics;
 mod modules;
 mod rooms;
 mod source;
+mod users;
 mod words;
 
 use source::Repository;
@@ -56,6 +57,11 @@ fn every_file_is_a_module_of_its_crate() {
 fn crates_depend_only_downwards() {
     let repository = Repository::open();
     judge("layers", &layers::check(&repository));
+}
+
+#[test]
+fn only_sources_and_codecs_create_users() {
+    judge("users", &users::check(&Repository::open()));
 }
 
 #[test]

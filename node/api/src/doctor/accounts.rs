@@ -1,6 +1,6 @@
-//! Names the sources whose accounts are checked at login only. That is a limit of the setup, and no fault.
+//! Checks the account sources and their user names.
 
-use super::finding::Outcome;
+use super::finding::{Outcome, finding};
 use super::picture::Picture;
 
 /// `None` if every source can be asked.
@@ -36,4 +36,18 @@ pub(super) fn examine_subjects(picture: &Picture) -> Option<Outcome> {
          If you reuse names, set subjectType to stable, and link the accounts there again"
     );
     (!all.is_empty()).then_some(Outcome::Untested(why))
+}
+
+/// `None` if no conflict was found. Only a sample of the names is checked, so that proves nothing.
+pub(super) fn examine_names(picture: &Picture) -> Option<Outcome> {
+    let findings = picture.name_conflicts.iter().map(|(user, sources)| {
+        let says = format!(
+            "The user name {user} exists in several account sources: {}.",
+            sources.join(", ")
+        );
+        let remedy =
+            "If these are different users, rename one. Otherwise remove one of the accounts.";
+        finding("user-name-conflict", says, remedy)
+    });
+    (!picture.name_conflicts.is_empty()).then(|| Outcome::Bad(findings.collect()))
 }

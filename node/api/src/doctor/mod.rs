@@ -1,6 +1,7 @@
 //! What the nodes of a cluster know of it, and what is wrong there. `castor doctor` and the console say the same.
 //!
-//! [`picture`] has what nodes tell; [`nodes`], [`hosts`] and [`upstreams`] judge it. There is no secret and no personal data in it.
+//! [`picture`] has what nodes tell; [`nodes`], [`hosts`] and [`upstreams`] judge it. It has no secrets, and no personal data
+//! except conflicting user names.
 
 mod accounts;
 mod duo;
@@ -49,6 +50,7 @@ pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
         ("time-outs", hosts::times(&picture.settings)),
     ];
     checks.extend(accounts::examine(picture).map(|outcome| ("accounts after login", outcome)));
+    checks.extend(accounts::examine_names(picture).map(|outcome| ("user names", outcome)));
     checks.extend(accounts::examine_subjects(picture).map(|outcome| ("reuse of sub", outcome)));
     checks.extend(upstreams::examine_proxy(picture).map(|outcome| ("outbound proxy", outcome)));
     checks.extend(upstreams::examine(picture, now).map(|outcome| ("other providers", outcome)));

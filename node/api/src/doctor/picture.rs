@@ -205,6 +205,8 @@ pub struct Picture {
     /// The directories that cannot be asked about an account without its password.
     #[serde(default)]
     pub unchecked_directories: Vec<String>,
+    /// User names that several account sources have, with those sources.
+    pub name_conflicts: BTreeMap<String, Vec<String>>,
     /// The IdPs whose users have no account.
     #[serde(default)]
     pub unchecked_providers: Vec<String>,

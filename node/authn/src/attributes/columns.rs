@@ -10,14 +10,25 @@ pub(crate) enum Columns {
     All,
     /// Names are compared without case, because a database may have changed it.
     Named(Vec<String>),
+    /// The same for accounts. The id keeps the padding of `char(n)`, because stored documents and `sub` values contain it.
+    WithId {
+        names: Vec<String>,
+        id: String,
+    },
 }
 
 impl Columns {
     pub(super) fn contains(&self, column: &str) -> bool {
         match self {
             Self::All => true,
-            Self::Named(names) => names.iter().any(|name| name.eq_ignore_ascii_case(column)),
+            Self::Named(names) | Self::WithId { names, .. } => {
+                names.iter().any(|name| name.eq_ignore_ascii_case(column))
+            }
         }
+    }
+
+    pub(super) fn keeps_padding(&self, column: &str) -> bool {
+        matches!(self, Self::WithId { id, .. } if id.eq_ignore_ascii_case(column))
     }
 
     /// Checks that a row has each column. Columns with the same name, such as the keys of a join, must agree.
@@ -26,7 +37,7 @@ impl Columns {
             Self::All => row
                 .iter()
                 .try_for_each(|(name, _)| check_column(row, name, str::eq)),
-            Self::Named(names) => names
+            Self::Named(names) | Self::WithId { names, .. } => names
                 .iter()
                 .try_for_each(|name| check_column(row, name, str::eq_ignore_ascii_case)),
         }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_proto::ticket::Principal;
 use deadpool::managed::{self, PoolError};
 use prometheus::core::Collector;
 use tokio::time::timeout;
@@ -14,6 +13,7 @@ use super::errors::{FetchError, OpenError, QueryError};
 use super::query::{Dialect, Query};
 use super::{Attributes, merge, mysql};
 use castor_config::{DatabaseSettings, Merge};
+use castor_user::Account;
 
 /// Most rows for one user.
 pub(crate) const ROWS_MAX: usize = 1_000;
@@ -96,12 +96,17 @@ impl Database {
     }
 
     /// An attribute that the query needs and the user does not have.
-    pub(crate) fn lacks(&self, person: &Principal) -> Option<&str> {
+    pub(crate) fn lacks(&self, person: &Account) -> Option<&str> {
         self.query.lacks(person)
     }
 
+    /// The parameters of a query whose only placeholder is `{user}`.
+    pub(crate) fn values_for_name(&self, name: &str) -> Vec<String> {
+        self.query.values_for_name(name)
+    }
+
     /// The parameters for a user; `None` if one of them is missing.
-    pub(crate) fn values(&self, person: &Principal) -> Option<Vec<String>> {
+    pub(crate) fn values(&self, person: &Account) -> Option<Vec<String>> {
         self.query.values(person)
     }
 

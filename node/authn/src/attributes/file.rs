@@ -15,9 +15,9 @@ use toml::Spanned;
 
 use super::database::Answer;
 use crate::file::FILE_MAX;
-use crate::spelling::composed;
 use castor_config::SESSION_ATTRIBUTES_MAX;
 use castor_config::source::read_up_to;
+use castor_user::name::to_nfc;
 
 /// Most mistakes that are reported.
 const MISTAKES_MAX: usize = 100;
@@ -78,7 +78,7 @@ impl People {
         let content = self.content.load();
         content
             .by_name
-            .get(&*composed(id))
+            .get(&*to_nfc(id))
             .cloned()
             .unwrap_or_default()
     }
@@ -144,7 +144,7 @@ fn parse(text: &str, is_json: bool) -> Result<Content, String> {
 impl Content {
     /// Adds a user, and returns the mistakes in the entry.
     fn add(&mut self, name: &str, value: Option<Value>) -> Vec<String> {
-        let answer = match self.by_name.entry(composed(name).into_owned()) {
+        let answer = match self.by_name.entry(to_nfc(name).into_owned()) {
             Entry::Vacant(place) => place.insert(Answer::default()),
             Entry::Occupied(first) => {
                 first.into_mut().is_truncated = true;

@@ -17,16 +17,16 @@ use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use castor_proto::ticket::Principal;
 use moka::future::Cache;
 use prometheus::core::Collector;
 use prometheus::{IntCounterVec, Opts};
 
-pub use super::attribute_list::{Attributes, normalize};
 use super::in_force::interned;
 use super::ldap::{LdapAuthenticator, renamed};
 use super::{Authenticator as _, InForce};
 use castor_config::{self as config, Merge};
+use castor_user::Account;
+pub use castor_user::attributes::{Attributes, normalize};
 use castor_util::boxed;
 use castor_util::clock;
 use columns::Columns;
@@ -198,14 +198,14 @@ impl Source {
     ///
     /// # Errors
     /// The source gave no answer, or a wrong one; the text is for the log.
-    async fn ask(&self, person: &Principal) -> Result<Arc<Answer>, String> {
+    async fn ask(&self, person: &Account) -> Result<Arc<Answer>, String> {
         let key = match &self.kind {
             Kind::Database(database) => match database.values(person) {
                 Some(values) => values,
                 // The user lacks an attribute that the query needs.
                 None => return Ok(Arc::default()),
             },
-            Kind::File(_) | Kind::Ldap(_) => vec![person.id.clone()],
+            Kind::File(_) | Kind::Ldap(_) => vec![person.name.to_string()],
         };
         let asked = async {
             let whole = |attributes| Answer {
@@ -219,9 +219,9 @@ impl Source {
                     }
                     error.to_string()
                 })?,
-                Kind::File(people) => people.get(&person.id),
+                Kind::File(people) => people.get(person.name.as_str()),
                 Kind::Ldap(directory) => {
-                    let found = directory.attributes_of(&person.id).await;
+                    let found = directory.attributes_of(person.name.as_str()).await;
                     whole(found.inspect_err(|_| self.pause())?)
                 }
             };
@@ -243,14 +243,16 @@ impl Source {
     /// # Errors
     /// As [`Self::ask`].
     #[boxed]
-    pub async fn add_to(&self, person: &mut Principal) -> Result<Added, String> {
+    pub async fn add_to(&self, person: &mut Account) -> Result<Added, String> {
         let since = *self.silent_since();
         if self.is_optional && since.is_some_and(|since| since.elapsed() < SILENT) {
             return Err("skipped because it failed a moment ago".to_owned());
         }
         let found = self.ask(person).await?;
         *self.silent_since() = None;
-        merge(&mut person.attributes, &found.attributes, self.merge);
+        let mut merged = std::mem::take(&mut person.attributes).into();
+        merge(&mut merged, &found.attributes, self.merge);
+        person.attributes = normalize(merged).into();
         Ok(Added {
             count: found.attributes.len(),
             is_truncated: found.is_truncated,
@@ -277,7 +279,7 @@ impl Source {
     }
 
     /// The attribute that the look-up needs and the user does not have.
-    pub fn lacks(&self, person: &Principal) -> Option<&str> {
+    pub fn lacks(&self, person: &Account) -> Option<&str> {
         match &self.kind {
             Kind::Database(database) => database.lacks(person),
             Kind::File(_) | Kind::Ldap(_) => None,
@@ -345,7 +347,7 @@ impl Sources {
     #[boxed]
     pub async fn complete(
         &self,
-        person: &mut Principal,
+        person: &mut Account,
         handler: &str,
     ) -> Option<Vec<IncompleteSource>> {
         let mut missing = Vec::new();
@@ -385,7 +387,7 @@ impl Sources {
                 }
             }
         }
-        person.attributes = normalize(std::mem::take(&mut person.attributes));
+        person.attributes = normalize(std::mem::take(&mut person.attributes).into()).into();
         Some(missing)
     }
 }

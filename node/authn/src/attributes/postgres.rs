@@ -98,7 +98,9 @@ impl Session {
         );
         let rows = self.run(&sql, &values).await?;
         self.connection.execute("COMMIT").await?;
-        rows.iter().map(|row| Ok(read_row(row, &names)?)).collect()
+        rows.iter()
+            .map(|row| Ok(read_row(row, &names, columns)?))
+            .collect()
     }
 
     async fn begin(&mut self) -> Result<(), sqlx::Error> {
@@ -139,11 +141,11 @@ fn select_as_json(column: &str) -> String {
     )
 }
 
-fn read_row(row: &PgRow, names: &[String]) -> Result<Attributes, sqlx::Error> {
+fn read_row(row: &PgRow, names: &[String], wanted: &Columns) -> Result<Attributes, sqlx::Error> {
     let columns = names.iter().enumerate().map(|(index, name)| {
         let json: Option<&str> = row.try_get(2 * index)?;
         let mut values = json.map(read_values).unwrap_or_default();
-        if row.try_get::<bool, _>(2 * index + 1)? {
+        if row.try_get::<bool, _>(2 * index + 1)? && !wanted.keeps_padding(name) {
             for value in &mut values {
                 value.truncate(value.trim_end_matches(' ').len());
             }

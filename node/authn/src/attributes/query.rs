@@ -2,7 +2,7 @@
 //!
 //! Each placeholder becomes a parameter, so a user name is never read as SQL.
 
-use castor_proto::ticket::Principal;
+use castor_user::Account;
 
 /// The SQL text and the source of each parameter.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,7 +92,7 @@ impl Query {
     }
 
     /// An attribute that the query needs and the user does not have.
-    pub(super) fn lacks(&self, person: &Principal) -> Option<&str> {
+    pub(super) fn lacks(&self, person: &Account) -> Option<&str> {
         let mut parameters = self.parameters.iter().map(String::as_str);
         parameters.find(|name| {
             let mut attributes = person.attributes.iter();
@@ -100,11 +100,16 @@ impl Query {
         })
     }
 
+    /// The parameters of a query whose only placeholder is `{user}`.
+    pub(super) fn values_for_name(&self, name: &str) -> Vec<String> {
+        vec![name.to_owned(); self.parameters.len()]
+    }
+
     /// The parameters for a user; `None` if one of them is missing.
-    pub(super) fn values(&self, person: &Principal) -> Option<Vec<String>> {
+    pub(super) fn values(&self, person: &Account) -> Option<Vec<String>> {
         let value = |name: &String| {
             if name == "user" {
-                return Some(person.id.clone());
+                return Some(person.name.to_string());
             }
             let mut attributes = person.attributes.iter();
             let (_, values) = attributes.find(|(known, _)| known == name)?;
@@ -220,6 +225,7 @@ impl Dialect {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use castor_user::UserName;
 
     fn parse(text: &str) -> Result<Query, String> {
         Query::parse(text, Dialect::Postgres)
@@ -233,13 +239,13 @@ mod tests {
             query.sql,
             "SELECT '{}'::text[], 'it''s' FROM p WHERE a = $1 AND b=$2"
         );
-        let mut ada = Principal {
-            id: "ada'; --".to_owned(),
-            attributes: vec![],
+        let mut ada = Account {
+            name: UserName::from_stored("ada'; --"),
+            ..Account::default()
         };
         assert_eq!(query.values(&ada), None);
         let numbers = vec!["7".to_owned(), "8".to_owned()];
-        ada.attributes.push(("no-1".to_owned(), numbers));
+        ada.attributes = vec![("no-1".to_owned(), numbers)].into();
         assert_eq!(query.values(&ada).unwrap(), ["ada'; --", "7"]);
     }
 

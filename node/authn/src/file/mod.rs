@@ -27,7 +27,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use castor_proto::ticket::Principal;
 use prometheus::core::Collector;
 use tokio::time::Instant;
 
@@ -35,10 +34,10 @@ use super::costs::{Costs, NameKey};
 use super::entries::{self, Entry, Mistake};
 use super::password::{Cost, HashPool, StoredHash};
 use super::spelling::{self, Spellings};
-use super::{
-    AccountDetails, Authenticator, BoxFuture, Credential, Identity, Rejection, Trace, Verdict,
-};
+use super::{AccountDetails, Authenticator, BoxFuture, Credential, Rejection, Trace, Verdict};
 use castor_config::Authn;
+use castor_user::name::{has_padding, to_nfc};
+use castor_user::{Account, AccountId, UserKey, UserName};
 use castor_util::clock::Rng;
 use castor_util::files;
 use castor_util::text::{self, NotText};
@@ -63,9 +62,10 @@ pub struct UsersError(pub String);
 struct User {
     /// Orders the users as the file does.
     position: usize,
-    principal: Principal,
-    identity: Identity,
+    principal: Account,
+    identity: AccountId,
     hash: Arc<StoredHash>,
+    loaded: Instant,
     disabled: bool,
 }
 
@@ -75,6 +75,7 @@ impl User {
         let known = AccountDetails {
             identity,
             password: Some(self.hash.version()),
+            password_loaded: Some(self.loaded),
             ..AccountDetails::default()
         };
         Verdict::Accepted(self.principal.clone(), known)
@@ -109,7 +110,7 @@ impl Users {
     }
 
     /// The user with a name, and the hash of their password.
-    pub fn get(&self, name: &str) -> Option<(&Principal, &StoredHash)> {
+    pub fn get(&self, name: &str) -> Option<(&Account, &StoredHash)> {
         let user = self.by_name.get(name)?;
         Some((&user.principal, &*user.hash))
     }
@@ -261,7 +262,7 @@ impl FileAuthenticator {
     }
 
     /// The user with this name, without a password check; `None` if the user cannot sign in.
-    pub fn person(&self, username: &str) -> Option<Principal> {
+    pub fn person(&self, username: &str) -> Option<Account> {
         let users = self.users.load();
         let user = users.meant(username, self.ignores_case())?;
         (!user.disabled).then(|| user.principal.clone())
@@ -379,7 +380,7 @@ impl Authenticator for FileAuthenticator {
                 return Verdict::Rejected(Rejection::UnknownUser);
             }
             // Every spelling of a name takes the same time, whether the name exists or not.
-            let dummy = || users.costs.dummy(&spelling::folded(name), &self.key);
+            let dummy = || users.costs.dummy(UserKey::of(name).as_str(), &self.key);
             let hash = user.map_or_else(dummy, |user| &user.hash);
             let is_refused = user.is_none_or(|user| user.disabled);
             let password = credential.password();
@@ -390,7 +391,7 @@ impl Authenticator for FileAuthenticator {
             // The user may have been disabled while the password waited for its check.
             let current = self.users.load();
             let is_current = |user: &User| {
-                let now = current.by_name.get(&user.principal.id);
+                let now = current.by_name.get(user.principal.name.as_str());
                 now.is_some_and(|now| !now.disabled)
             };
             match user {
@@ -432,7 +433,7 @@ impl Authenticator for FileAuthenticator {
             Some(Trace {
                 has_name: users.by_name.contains_key(username)
                     || users.spoilt.contains_key(username),
-                now_called: owner.map(|user| user.principal.id.clone()),
+                now_called: owner.map(|user| user.principal.name.clone()),
             })
         })
     }
@@ -457,7 +458,7 @@ impl Authenticator for FileAuthenticator {
     fn visit_attributes(&self, visit: &mut dyn FnMut(&str)) {
         let users = self.users.load();
         let all = users.by_name.values();
-        for (name, _) in all.flat_map(|user| &user.principal.attributes) {
+        for (name, _) in all.flat_map(|user| user.principal.attributes.iter()) {
             visit(name);
         }
     }
@@ -506,7 +507,7 @@ fn parse(text: &str, previous: Option<&Users>, rng: &Rng) -> Result<Users, Mista
         // With nobody behind it, this is a mistake in the last entry, which must not revive an old password.
         if kept
             .iter()
-            .all(|user| spoilt.contains_key(&user.principal.id))
+            .all(|user| spoilt.contains_key(user.principal.name.as_str()))
         {
             kept.clear();
         } else {
@@ -519,7 +520,7 @@ fn parse(text: &str, previous: Option<&Users>, rng: &Rng) -> Result<Users, Mista
         }
         by_name.extend(
             kept.into_iter()
-                .map(|user| (user.principal.id.clone(), user)),
+                .map(|user| (user.principal.name.to_string(), user)),
         );
     }
     let mut costs: BTreeMap<Cost, u32> = BTreeMap::new();
@@ -546,6 +547,8 @@ fn collect_users(
 ) -> HashMap<String, User> {
     let mut by_name: HashMap<String, User> = HashMap::with_capacity(entries.len());
     let mut ids = HashSet::new();
+    // Roles cannot distinguish the Unicode forms of a name, so a second form is a duplicate.
+    let mut first_forms: HashMap<String, String> = HashMap::new();
     for mut entry in entries {
         if entry.has_misplaced_disabled {
             let says = "`disabled` is below [user.attributes]: move it above that line; the user is disabled in any case";
@@ -567,7 +570,11 @@ fn collect_users(
             entry.id = None;
         }
         match user(entry) {
-            Ok(user) => match by_name.get_mut(&name) {
+            Ok(user) => match by_name.get_mut(
+                first_forms
+                    .entry(to_nfc(&name).into_owned())
+                    .or_insert_with(|| name.clone()),
+            ) {
                 Some(first) => {
                     let says =
                         "this user name is in the file twice; the first entry is used".to_owned();
@@ -595,12 +602,12 @@ fn collect_users(
 
 fn user(entry: Entry) -> Result<User, Mistake> {
     let wrong = |line: usize, says: String| Mistake { line, says };
-    let name = entry.name;
-    if Credential::new(&name, "x").map_or(true, |typed| typed.username() != name) {
+    let name = UserName::from_source(&entry.name).ok();
+    let Some(name) = name.filter(|name| !has_padding(name.as_str())) else {
         let says = "invalid user name: it is empty or too long, begins or ends with a space, or \
                     has control characters";
         return Err(wrong(entry.line, says.to_owned()));
-    }
+    };
     if entry
         .id
         .as_ref()
@@ -616,15 +623,16 @@ fn user(entry: Entry) -> Result<User, Mistake> {
         .map_err(|says| wrong(entry.line, format!("the attributes of this user: {says}")))?;
     Ok(User {
         position: entry.line,
-        principal: Principal {
-            id: name,
-            attributes,
+        principal: Account {
+            name,
+            attributes: attributes.into(),
         },
         identity: match entry.id {
-            Some(id) => Identity::new("file", &id),
-            None => Identity::Name,
+            Some(id) => AccountId::new("file", &id),
+            None => AccountId::NotSupported,
         },
         hash: Arc::new(hash),
+        loaded: castor_util::clock::timer_now(),
         disabled: entry.disabled,
     })
 }

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{FILE_MAX, REMOVED_AFTER, Users};
-use crate::spelling::folded;
+use castor_user::UserKey;
 use castor_util::clock;
 use castor_util::files::{self, PRIVATE};
 use castor_util::lists::are_few;
@@ -89,7 +89,7 @@ impl Roll {
     }
 
     fn tell(&self, inside: &Inside) {
-        let missing = inside.missing.keys().map(|name| folded(name));
+        let missing = inside.missing.keys().map(|name| UserKey::of(name).into());
         self.missing.store(Arc::new(missing.collect()));
         if !inside.left.is_empty() {
             self.somebody_left.notify_one();
@@ -165,7 +165,7 @@ impl Roll {
 
     /// Whether somebody is missing, by the name that they have typed.
     pub(super) fn misses(&self, typed: &str) -> bool {
-        self.missing.load().contains(&folded(typed))
+        self.missing.load().contains(UserKey::of(typed).as_str())
     }
 
     pub(super) fn missing(&self) -> Missing {

@@ -14,20 +14,20 @@ use castor_ldap::state::{Notice, Problem, Refusal, is_disabled};
 use castor_ldap::{
     Directory, Entry, Limits, Lookup, Person, PoolSettings, Settings, SignIn, dn, filter,
 };
-use castor_proto::ticket::Principal;
 use prometheus::core::Collector;
 use zeroize::Zeroizing;
 
-use super::attribute_list::{Attributes, normalize};
 use super::expiry;
 use super::in_force::interned;
 use super::pools::Pools;
-use super::spelling::{composed, composed_secret, folded};
+use super::spelling::composed_secret;
 use super::{
-    AccountDetails, Authenticator, BoxFuture, Credential, Identity, NewPassword, Rejection, Trace,
-    Verdict,
+    AccountDetails, Authenticator, BoxFuture, Credential, NewPassword, Rejection, Trace, Verdict,
 };
 use castor_config as config;
+use castor_user::attributes::{Attributes, normalize};
+use castor_user::name::to_nfc;
+use castor_user::{Account, AccountId, UserKey, UserName};
 use castor_util::boxed;
 pub(super) use settings::secret;
 use settings::{account, groups, ids, place, trust};
@@ -196,7 +196,7 @@ impl LdapAuthenticator {
 
     /// The user name of an entry. If it has several, the one in its DN counts, otherwise the one that was typed,
     /// because any other could also belong to another user.
-    fn id(&self, entry: &Entry, typed: &str) -> Option<String> {
+    pub fn stored_name(&self, entry: &Entry, typed: &str) -> Option<String> {
         let values = entry.values(&self.user_name).iter();
         let values: Vec<&str> = values
             .filter_map(|value| std::str::from_utf8(value).ok())
@@ -207,7 +207,7 @@ impl LdapAuthenticator {
             own.strip_prefix(&first)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with([',', '+']))
         };
-        let is_typed = |value: &&&str| folded(value) == folded(typed);
+        let is_typed = |value: &&&str| UserKey::of(value) == UserKey::of(typed);
         let id = match values.as_slice() {
             [one] => Some(one),
             several => {
@@ -215,20 +215,27 @@ impl LdapAuthenticator {
                 named.or_else(|| several.iter().find(is_typed))
             }
         };
-        id.map(|id| composed(id).into_owned())
+        id.map(|id| (*id).to_owned())
+    }
+
+    fn read_name(&self, entry: &Entry, typed: &str) -> Option<UserName> {
+        UserName::from_source(&to_nfc(&self.stored_name(entry, typed)?)).ok()
     }
 
     /// The principal for an entry that was found by the name `typed`; `None` if the entry has no user name.
-    pub fn principal(&self, person: &Person, typed: &str) -> Option<Principal> {
-        let id = self.id(&person.entry, typed)?;
+    pub fn principal(&self, person: &Person, typed: &str) -> Option<Account> {
+        let name = self.read_name(&person.entry, typed)?;
         let attributes = normalize(self.attributes_in(person));
-        Some(Principal { id, attributes })
+        Some(Account {
+            name,
+            attributes: attributes.into(),
+        })
     }
 
     /// What tells the person of an entry from others who had the same name.
-    pub fn identity(&self, entry: &Entry) -> Identity {
+    pub fn identity(&self, entry: &Entry) -> AccountId {
         if self.ids.is_empty() {
-            return Identity::Name;
+            return AccountId::NotSupported;
         }
         let mut ids = self.ids.iter();
         let found = ids.find_map(|name| {
@@ -238,11 +245,13 @@ impl LdapAuthenticator {
                 .filter(|value| !value.is_empty())?;
             Some(shown(value, is_binary(name)))
         });
-        found.map_or(Identity::Untold, |value| Identity::new(self.name, &value))
+        found.map_or(AccountId::Unknown, |value| {
+            AccountId::new(self.name, &value)
+        })
     }
 
     /// The present user name of the person with an id.
-    async fn called(&self, id: &str) -> Result<Option<String>, castor_ldap::Error> {
+    async fn called(&self, id: &str) -> Result<Option<UserName>, castor_ldap::Error> {
         let value = id
             .strip_prefix(self.name)
             .and_then(|rest| rest.strip_prefix(':'));
@@ -259,7 +268,7 @@ impl LdapAuthenticator {
             }
             let entries = self.directory.with(name, Some(&bytes)).await?;
             if let [entry] = entries.as_slice() {
-                return Ok(self.id(entry, ""));
+                return Ok(self.read_name(entry, ""));
             }
         }
         Ok(None)
@@ -290,7 +299,7 @@ impl LdapAuthenticator {
         let mut values = self.named_by.iter().flat_map(|name| entry.values(name));
         let is_id = |value: &Vec<u8>| {
             let text = std::str::from_utf8(value);
-            text.is_ok_and(|text| folded(text) == folded(id))
+            text.is_ok_and(|text| UserKey::of(text) == UserKey::of(id))
         };
         self.named_by.is_empty() || values.any(is_id)
     }
@@ -321,7 +330,7 @@ impl LdapAuthenticator {
     /// The directory cannot be asked, or several entries have this name.
     #[boxed]
     pub async fn attributes_of(&self, id: &str) -> Result<Attributes, String> {
-        match self.directory.look_up(&composed(id)).await {
+        match self.directory.look_up(&to_nfc(id)).await {
             // A directory may treat different names as equal, so the name of the entry is compared here.
             Ok(Lookup::Found(person)) if !self.is_named(&person.entry, id) => Ok(Attributes::new()),
             Ok(Lookup::Found(person)) => Ok(self.attributes_in(&person)),
@@ -345,8 +354,10 @@ impl LdapAuthenticator {
                 Verdict::Accepted(
                     principal,
                     AccountDetails {
+                        stored_name: self.stored_name(&person.entry, typed),
                         identity,
                         password: Some(expiry::password_version(&person.entry)),
+                        password_loaded: None,
                         notice,
                         ..AccountDetails::default()
                     },
@@ -395,7 +406,7 @@ impl Authenticator for LdapAuthenticator {
     fn authenticate<'a>(&'a self, credential: &'a Credential) -> BoxFuture<'a, Verdict> {
         Box::pin(async move {
             // Only one spelling is tried, because a second one would count as a second failure at the directory.
-            let user = composed(credential.username());
+            let user = to_nfc(credential.username());
             let password = composed_secret(credential.password());
             let answer = self.directory.sign_in(&user, &password).await;
             if let Ok(SignIn::Accepted(..) | SignIn::Refused(_)) = answer {
@@ -442,7 +453,7 @@ impl Authenticator for LdapAuthenticator {
             {
                 return None;
             }
-            let user = composed(credential.username());
+            let user = to_nfc(credential.username());
             let (old, new) = (composed_secret(credential.password()), composed_secret(new));
             Some(
                 match self.directory.change_password(&user, &old, &new).await {
@@ -485,7 +496,7 @@ impl Authenticator for LdapAuthenticator {
             if !self.directory.may_search() {
                 return Some(false);
             }
-            match self.directory.knows(&composed(username)).await {
+            match self.directory.knows(&to_nfc(username)).await {
                 Ok(knows) => Some(knows),
                 Err(error) => {
                     tracing::warn!(directory = self.name, %error, "a sign-in could not be decided");
@@ -525,7 +536,7 @@ impl Authenticator for LdapAuthenticator {
             if !self.directory.may_search() {
                 return Verdict::Rejected(Rejection::UnknownUser);
             }
-            let user = composed(username);
+            let user = to_nfc(username);
             let person = match self.named(&user).await {
                 Ok(Lookup::Found(person)) => person,
                 Ok(Lookup::Nobody) => return Verdict::Rejected(Rejection::UnknownUser),
@@ -547,7 +558,9 @@ impl Authenticator for LdapAuthenticator {
                     let identity = self.identity(&person.entry);
                     let known = AccountDetails {
                         identity,
+                        stored_name: self.stored_name(&person.entry, &user),
                         password: Some(expiry::password_version(&person.entry)),
+                        password_loaded: None,
                         notice: expiry::notice_without_bind(&person.entry, self.warn_before, now),
                         must_change: expiry::is_reset(&person.entry, now),
                         password_problem: expiry::find_password_problem(&person.entry, now),
@@ -611,7 +624,7 @@ mod tests {
                 dn: dn.to_owned(),
                 attributes: vec![("uid".to_owned(), values.collect())],
             };
-            directory.id(&entry, typed)
+            directory.stored_name(&entry, typed)
         };
         let ada = Some("Ada".to_owned());
         assert_eq!(id("cn=x,dc=example", &["Ada"], "a@example.edu"), ada);

@@ -8,10 +8,10 @@ use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use zeroize::Zeroizing;
 
-use crate::spelling::alike;
 use castor_config as config;
 use castor_config::pem;
 use castor_config::source::read_bounded;
+use castor_user::name::to_skeleton;
 
 /// Attributes with an id that a person keeps for life: those of Active Directory, FreeIPA, 389 Directory Server, eDirectory, and
 /// OpenLDAP with most others. The first that an entry has counts. `entryUUID` is the last one, because a later release of
@@ -42,7 +42,7 @@ pub(super) fn place(settings: &config::Directory, filter: filter::Template) -> S
             config::Scope::One => Scope::One,
         },
         filter,
-        is_alike: |one, other| alike(one) == alike(other),
+        is_alike: |one, other| to_skeleton(one) == to_skeleton(other),
     }
 }
 

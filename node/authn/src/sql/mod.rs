@@ -12,22 +12,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+
 use castor_config::{Merge, UserDatabase};
-use castor_proto::ticket::Principal;
+use castor_user::name::{normalize_name, to_nfc};
+use castor_user::{Account, AccountId, UserKey, UserName};
 use prometheus::core::Collector;
 
 use super::attributes::columns::{Columns, values_of};
 use super::attributes::database::{Database, ROWS_MAX};
 use super::attributes::errors::{FetchError, OpenError};
 use super::attributes::{Attributes, merge, normalize};
-use super::credential::USERNAME_MAX;
+
 use super::in_force::interned;
 use super::ldap::renamed;
 use super::password::HashPool;
-use super::spelling::{self, composed, folded};
-use super::{
-    AccountDetails, Authenticator, BoxFuture, Credential, Identity, Rejection, Trace, Verdict,
-};
+use super::spelling::{self};
+use super::{AccountDetails, Authenticator, BoxFuture, Credential, Rejection, Trace, Verdict};
 use hash::{ForeignHash, HashRules, UnusableHash};
 
 /// The handler of one database.
@@ -59,18 +59,18 @@ pub struct UnusableDatabase {
 
 /// A row without its attributes.
 #[derive(PartialEq, Eq)]
-struct Account {
+struct AccountRow {
     /// The name that services receive.
-    name: String,
+    name: UserName,
     stored_name: String,
     hash: String,
     salt: String,
-    identity: Identity,
+    identity: AccountId,
     is_disabled: bool,
     is_expired: bool,
 }
 
-impl Account {
+impl AccountRow {
     /// Without an id, only the hash tells two accounts with one name apart.
     fn is_same_as(&self, other: &Self) -> bool {
         self.stored_name == other.stored_name
@@ -137,7 +137,7 @@ impl SqlAuthenticator {
             list_columns(settings),
         )
         .map_err(wrong)?;
-        if let Some(other) = database.lacks(&Principal::default()) {
+        if let Some(other) = database.lacks(&Account::default()) {
             return Err(wrong(OpenError::UnknownPlaceholder(other.to_owned())));
         }
         Ok(Self {
@@ -156,14 +156,11 @@ impl SqlAuthenticator {
         self.absent_after
     }
 
-    async fn find(&self, name: &str) -> Result<(Account, Attributes), Miss> {
-        let user = Principal {
-            id: composed(name).into_owned(),
-            attributes: Attributes::new(),
-        };
+    async fn find(&self, name: &str) -> Result<(AccountRow, Attributes), Miss> {
+        let name = to_nfc(name);
         let mut rows = self
             .database
-            .fetch(&self.database.values(&user).unwrap_or_default())
+            .fetch(&self.database.values_for_name(&name))
             .await
             .map_err(|error| match error {
                 FetchError::Unrepresentable => Miss::Rejected(Rejection::UnknownUser),
@@ -178,10 +175,10 @@ impl SqlAuthenticator {
         rows.retain(|row| {
             let stored = stored_name(row);
             let name = normalize_name(&stored);
-            name == stored || !stored_names.contains(&name)
+            name == stored || !stored_names.contains(&*name)
         });
         // Another user's email column must not capture a name.
-        let has_name = |row: &Attributes| normalize_name(&stored_name(row)) == user.id;
+        let has_name = |row: &Attributes| normalize_name(&stored_name(row)) == name;
         if rows.iter().any(has_name) {
             rows.retain(has_name);
         }
@@ -204,7 +201,7 @@ impl SqlAuthenticator {
         Ok((account, normalize(attributes)))
     }
 
-    fn read_account(&self, row: &Attributes) -> Result<Account, ReadError> {
+    fn read_account(&self, row: &Attributes) -> Result<AccountRow, ReadError> {
         let settings = &self.settings;
         let optional = |column: &Option<String>| Some(read_text(row, column.as_ref()?));
         // An array with several values is not a flag.
@@ -221,19 +218,17 @@ impl SqlAuthenticator {
             _ => Err(ReadError::NotAFlag(column.clone().unwrap_or_default())),
         };
         let stored_name = read_text(row, &settings.user_column);
-        let name = normalize_name(&stored_name);
-        if name.is_empty() || name.len() > USERNAME_MAX || name.contains(char::is_control) {
-            return Err(ReadError::NotAName(settings.user_column.clone()));
-        }
-        Ok(Account {
+        let name = UserName::from_source(&normalize_name(&stored_name))
+            .map_err(|_| ReadError::NotAName(settings.user_column.clone()))?;
+        Ok(AccountRow {
             name,
             stored_name,
             hash: read_text(row, &settings.password_column),
             salt: optional(&settings.salt_column).unwrap_or_default(),
             identity: match optional(&settings.id_column) {
-                None => Identity::Name,
-                Some(id) if id.is_empty() => Identity::Untold,
-                Some(id) => Identity::new(self.name, &id),
+                None => AccountId::NotSupported,
+                Some(id) if id.is_empty() => AccountId::Unknown,
+                Some(id) => AccountId::new(self.name, &id),
             },
             is_disabled: flag(&settings.disabled_column)?,
             is_expired: flag(&settings.expired_column)?,
@@ -289,7 +284,7 @@ impl SqlAuthenticator {
     }
 
     /// `None` if the account has no password.
-    fn parse_hash(&self, account: &Account) -> Result<Option<ForeignHash>, UnusableHash> {
+    fn parse_hash(&self, account: &AccountRow) -> Result<Option<ForeignHash>, UnusableHash> {
         if account.hash.trim().is_empty() {
             return Ok(None);
         }
@@ -302,12 +297,12 @@ impl SqlAuthenticator {
     }
 
     /// Checks that the name which services receive leads back to this account. Later checks know only that name.
-    async fn check_name(&self, account: &Account, typed: &str) -> Result<(), Miss> {
+    async fn check_name(&self, account: &AccountRow, typed: &str) -> Result<(), Miss> {
         let found;
-        let owner = if account.name == composed(typed) {
+        let owner = if account.name.as_str() == to_nfc(typed) {
             Some(account)
         } else {
-            found = match self.find(&account.name).await {
+            found = match self.find(account.name.as_str()).await {
                 Ok((other, _)) => Some(other),
                 Err(Miss::Rejected(Rejection::UnknownUser)) => None,
                 Err(Miss::Rejected(_)) => return Err(self.refuse_name(&NameError::Taken)),
@@ -381,7 +376,7 @@ impl Authenticator for SqlAuthenticator {
 
     fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
-            Some(self.knows(username).await? || self.knows(&folded(username)).await?)
+            Some(self.knows(username).await? || self.knows(UserKey::of(username).as_str()).await?)
         })
     }
 
@@ -391,7 +386,7 @@ impl Authenticator for SqlAuthenticator {
             match self.find(username).await {
                 Ok((account, _)) => Some(Trace {
                     has_name: true,
-                    now_called: account.identity.is_that_of(id).then_some(account.name),
+                    now_called: account.identity.matches(id).then_some(account.name),
                 }),
                 Err(Miss::Rejected(rejection)) => Some(Trace {
                     has_name: rejection != Rejection::UnknownUser,
@@ -434,43 +429,42 @@ fn list_columns(settings: &UserDatabase) -> Columns {
             .into_iter()
             .map(|(column, _)| column),
     );
-    Columns::Named(names)
-}
-
-/// The name that services receive for a stored name.
-fn normalize_name(stored: &str) -> String {
-    composed(stored.trim()).into_owned()
+    match settings.id_column.clone() {
+        Some(id) => Columns::WithId { names, id },
+        None => Columns::Named(names),
+    }
 }
 
 /// Decides whether an account may use its normalized name. `owner` is the account that the query returns for that name.
 fn check_name_owner(
-    account: &Account,
-    owner: Option<&Account>,
+    account: &AccountRow,
+    owner: Option<&AccountRow>,
     searches_by_name: bool,
 ) -> Result<(), NameError> {
     match owner {
         Some(owner) if !owner.is_same_as(account) => Err(NameError::Taken),
         Some(_) if searches_by_name => Ok(()),
-        _ if account.name == account.stored_name => Ok(()),
+        _ if account.name.as_str() == account.stored_name => Ok(()),
         _ => Err(NameError::Unverified),
     }
 }
 
 fn accept(
-    account: Account,
+    account: AccountRow,
     attributes: Attributes,
     password_problem: Option<Rejection>,
 ) -> Verdict {
     let details = AccountDetails {
         password: Some(crate::PasswordVersion::of([&account.hash])),
         identity: account.identity,
+        stored_name: Some(account.stored_name),
         password_problem,
         ..AccountDetails::default()
     };
     Verdict::Accepted(
-        Principal {
-            id: account.name,
-            attributes,
+        Account {
+            name: account.name,
+            attributes: attributes.into(),
         },
         details,
     )

@@ -33,7 +33,7 @@ impl Throttle {
         let Some(address) = address.filter(|_| limits.enabled) else {
             return Ok(());
         };
-        let keys = self.client_keys(config.authn.user_name(client_id), address);
+        let keys = self.client_keys(config.authn.parse_typed_name(client_id).as_str(), address);
         if is_right {
             self.pass(limits, &keys)?;
             self.forget(keys.user).await;

@@ -144,7 +144,8 @@ impl Throttle {
         let (ring, config) = (self.0.handle.keyring(), self.0.config.load());
         let mut names = HashMap::new();
         let mut enter = |name: &str| {
-            let meant = config.authn.user_name(name);
+            let meant = config.authn.parse_typed_name(name);
+            let meant = meant.as_str();
             for key in ring.iter() {
                 names.insert(digest(key, meant), name.to_owned());
             }

@@ -32,8 +32,9 @@ use castor_replication::driver::Handle;
 use castor_replication::engine::Tally;
 use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
 
-use super::{Authenticator, InForce, spelling};
+use super::{Authenticator, InForce};
 use castor_config::{AuthnThrottle, Live};
+use castor_user::name::to_skeleton;
 use castor_util::boxed;
 use rule::Rule;
 
@@ -186,7 +187,8 @@ impl Throttle {
         if !limits.enabled {
             return Ok(Attempt { counted: None });
         }
-        let meant = config.authn.user_name(username);
+        let meant = config.authn.parse_typed_name(username);
+        let meant = meant.as_str();
         self.admit_keys(limits, self.keys(limits, meant, client))
     }
 
@@ -394,7 +396,7 @@ fn network(client: IpAddr) -> [u8; 16] {
 
 /// The digest of a user name, the same for every spelling. Otherwise each spelling would have its own free attempts.
 fn digest(key: &KeyEntry, username: &str) -> [u8; 16] {
-    let name = spelling::alike(username);
+    let name = to_skeleton(username);
     let hash = blake3::keyed_hash(key.subkey(Purpose::FailedName), name.as_bytes());
     let mut digest = [0; 16];
     for (to, from) in digest.iter_mut().zip(hash.as_bytes()) {

@@ -11,7 +11,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use super::{Throttle, digest};
-use crate::spelling::{alike, folded};
+use castor_user::UserKey;
+use castor_user::name::to_skeleton;
 use castor_util::boxed;
 use castor_util::clock::Rng;
 
@@ -88,7 +89,7 @@ impl Throttle {
     /// Remembers that a source has this name.
     pub fn learn(&self, name: &str) {
         let names = &self.0.names;
-        let digest = names.digest(&folded(name));
+        let digest = names.digest(UserKey::of(name).as_str());
         let known = names.known.lock();
         known.unwrap_or_else(PoisonError::into_inner).enter(digest);
     }
@@ -115,7 +116,8 @@ impl Throttle {
     #[boxed]
     pub async fn finds(&self, name: &str) -> bool {
         let config = self.0.config.load_full();
-        let name = config.authn.user_name(name);
+        let name = config.authn.parse_typed_name(name);
+        let name = name.as_str();
         if self.remembers(name) || self.is_listed(name).await {
             return true;
         }
@@ -137,7 +139,9 @@ impl Throttle {
         let names = &self.0.names;
         let known = names.known.lock();
         let known = known.unwrap_or_else(PoisonError::into_inner);
-        known.all.contains(&names.digest(&folded(name)))
+        known
+            .all
+            .contains(&names.digest(UserKey::of(name).as_str()))
     }
 
     /// Whether the users file has the name. It answers at once.
@@ -152,10 +156,11 @@ impl Throttle {
     /// What stands for this name in the record.
     pub fn mask(&self, name: &str) -> String {
         let config = self.0.config.load();
-        let name = config.authn.user_name(name);
+        let name = config.authn.parse_typed_name(name);
+        let name = name.as_str();
         let mask = masked(&digest(self.0.handle.keyring().current(), name));
         let names = &self.0.names;
-        let own = names.digest(&alike(name));
+        let own = names.digest(&to_skeleton(name));
         let masks = names.masks.lock();
         let mut masks = masks.unwrap_or_else(PoisonError::into_inner);
         masks.enter((own, mask.clone()));
@@ -165,12 +170,13 @@ impl Throttle {
     /// Everything that may stand for this name in the record: a mask for each key, and those of keys that are gone.
     pub fn masks(&self, name: &str) -> BTreeSet<String> {
         let config = self.0.config.load();
-        let name = config.authn.user_name(name);
+        let name = config.authn.parse_typed_name(name);
+        let name = name.as_str();
         let ring = self.0.handle.keyring();
         let mut found: BTreeSet<String> =
             ring.iter().map(|key| masked(&digest(key, name))).collect();
         let names = &self.0.names;
-        let own = names.digest(&alike(name));
+        let own = names.digest(&to_skeleton(name));
         let masks = names.masks.lock();
         let masks = masks.unwrap_or_else(PoisonError::into_inner);
         let earlier = masks.order.iter().filter(|(digest, _)| *digest == own);

@@ -70,7 +70,7 @@ impl Recalled {
 
 impl From<&Granted> for Recalled {
     fn from(granted: &Granted) -> Self {
-        let user = Some(granted.session.tgt.principal.id.clone());
+        let user = Some(granted.session.tgt.principal.name.to_string());
         Self::new(user, granted.payload.clone(), granted.created)
     }
 }

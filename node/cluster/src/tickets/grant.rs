@@ -12,10 +12,9 @@ use castor_proto::delta::DestroyReason;
 use castor_proto::fields::{Field, Fields, OFFLINE};
 use castor_proto::ids::WallMs;
 use castor_proto::seal::Purpose;
-use castor_proto::ticket::{
-    Payload, Pgt, Principal, Tgt, TicketId, TicketKey, TicketKind, random_part,
-};
+use castor_proto::ticket::{Payload, Pgt, Principal, TicketId, TicketKey, TicketKind, random_part};
 use castor_replication::engine::{NewReusable, Refreshed, Upgrade};
+use castor_user::{SessionData, User, UserName};
 
 use super::session::begun;
 use super::{Found, Replica, Retry, Session, TicketError, Tickets};
@@ -130,7 +129,7 @@ impl Tickets {
         &self,
         code: &TicketId,
         session: &Session,
-        principal: Principal,
+        principal: User,
         application: &str,
         life_ms: u64,
     ) -> Result<Session, TicketError> {
@@ -145,11 +144,14 @@ impl Tickets {
             life_ms,
             idle_ms: 0,
             ancestors: Vec::new(),
-            payload: Payload::Tgt(Tgt {
-                principal,
-                remember_me: false,
-                ..session.tgt.clone()
-            }),
+            payload: Payload::Tgt(
+                SessionData {
+                    principal,
+                    remember_me: false,
+                    ..session.tgt.clone()
+                }
+                .encode(),
+            ),
             key_id: Some(key_id),
             fields: offline.to_fields()?,
         };
@@ -158,14 +160,14 @@ impl Tickets {
 
     /// Applications forget tokens, and ask for others. So only the newest sessions that they have of one user stay.
     /// Returns how many it has ended.
-    pub async fn end_oldest_offline(&self, user: &str, application: &str) -> usize {
+    pub async fn end_oldest_offline(&self, user: &UserName, application: &str) -> usize {
         let store = self.handle.store();
         let is_its_own = |key: &TicketKey| {
             let found = store.find(key);
             let offline = found.and_then(|found| Offline::of(&found.body.fields));
             offline.is_some_and(|offline| offline.application == application)
         };
-        let mut own = store.sessions_of(user);
+        let mut own = store.sessions_of(user.as_str());
         own.retain(is_its_own);
         let excess = own.len().saturating_sub(OFFLINE_MAX);
         let mut ended = 0;

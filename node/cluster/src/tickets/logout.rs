@@ -3,7 +3,8 @@
 use castor_proto::delta::{Entry, ServiceKey, ServiceUse};
 use castor_proto::ids::WallMs;
 use castor_proto::seal::keyring::Purpose;
-use castor_proto::ticket::{Payload, Principal, TicketBody, TicketId, TicketKey};
+use castor_proto::ticket::{Payload, TicketBody, TicketId, TicketKey};
+use castor_user::User;
 
 use super::{Session, TicketError, Tickets};
 
@@ -38,7 +39,7 @@ pub struct Untold {
     /// Its masked id; empty if this node knows only that the session has ended.
     pub masked: String,
     /// The person, if known.
-    pub principal: Option<Principal>,
+    pub principal: Option<User>,
     /// Applications that have not been told.
     pub visited: Visited,
     /// Whether the session expired. Otherwise the node that took the logout has failed.
@@ -54,7 +55,7 @@ impl Untold {
             visited: entry.pending_logouts().cloned().collect(),
             masked: body.as_ref().map(|b| b.id.masked()).unwrap_or_default(),
             principal: body.and_then(|body| match body.payload {
-                Payload::Tgt(tgt) => Some(tgt.principal),
+                Payload::Tgt(tgt) => Some(User::decode(tgt.principal)),
                 _ => None,
             }),
             expired: entry.destroyed.is_none(),

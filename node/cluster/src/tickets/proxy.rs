@@ -8,10 +8,9 @@ use castor_proto::delta::DestroyReason;
 use castor_proto::fields::Fields;
 use castor_proto::ids::WallMs;
 use castor_proto::seal::Purpose;
-use castor_proto::ticket::{
-    Payload, Pgt, Principal, Pt, TicketId, TicketKey, TicketKind, random_part,
-};
+use castor_proto::ticket::{Payload, Pgt, Pt, TicketId, TicketKey, TicketKind, random_part};
 use castor_replication::engine::{NewReusable, NewSingleUse};
+use castor_user::User;
 
 use super::consume::{ClaimRequest, Granted};
 use super::{Retry, TicketError, Tickets, Visited};
@@ -31,8 +30,11 @@ pub struct ProxyGranting {
 /// A valid proxy-granting ticket.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ProxySession {
-    /// Its content.
-    pub pgt: Pgt,
+    /// The `pgtUrl` that received it.
+    pub callback: String,
+    /// The id of the service that holds it. Release 0.1 does not record it.
+    pub service: Option<i64>,
+    proxies: Vec<String>,
     /// The session in which it was issued.
     pub session: TicketKey,
     /// When that was.
@@ -57,7 +59,7 @@ impl Tickets {
         &self,
         claim: &ClaimRequest<'_>,
         granted: &Granted,
-        principal: Principal,
+        principal: User,
         callback: &str,
         life_seconds: Option<u32>,
     ) -> Result<ProxyGranting, TicketError> {
@@ -67,7 +69,7 @@ impl Tickets {
             _ => (Vec::new(), granted.ancestors.clone()),
         };
         let pgt = Pgt {
-            principal,
+            principal: principal.encode(),
             callback: callback.to_owned(),
             proxies,
         };
@@ -113,7 +115,9 @@ impl Tickets {
                 return None;
             };
             Some(ProxySession {
-                pgt,
+                callback: pgt.callback,
+                service: User::decode(pgt.principal).login.proxy_service,
+                proxies: pgt.proxies,
                 session,
                 created: ticket.body.created,
                 key,
@@ -143,8 +147,8 @@ impl Tickets {
         registered_service: i64,
         life_seconds: Option<u32>,
     ) -> Result<TicketId, TicketError> {
-        let mut proxies = vec![from.pgt.callback.clone()];
-        proxies.extend(from.pgt.proxies.iter().cloned());
+        let mut proxies = vec![from.callback.clone()];
+        proxies.extend(from.proxies.iter().cloned());
         let between = from.ancestors.iter().skip(1).copied();
         let ancestors = std::iter::once(session)
             .chain(between)

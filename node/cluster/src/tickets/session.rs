@@ -5,9 +5,10 @@ use std::sync::Arc;
 use castor_proto::delta::DestroyReason;
 use castor_proto::fields::Fields;
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::{Payload, Principal, St, Tgt, TicketBody, TicketId, TicketKey};
+use castor_proto::ticket::{Payload, St, TicketBody, TicketId, TicketKey};
 use castor_replication::driver::{LookUp, RequestError};
 use castor_replication::engine::{Created, Destroyed, Liveness, NewReusable, Ticket};
+use castor_user::{SessionData, User, UserName};
 
 use super::{Offline, Retry, TicketError, Tickets, Visited};
 
@@ -17,7 +18,7 @@ pub struct Session {
     /// Its ticket id, a credential that only the cookie may contain.
     pub id: TicketId,
     /// Its content.
-    pub tgt: Tgt,
+    pub tgt: SessionData,
     /// When it started.
     pub created: WallMs,
     /// When it ends at the latest.
@@ -77,7 +78,7 @@ impl<S> Found<S> {
 #[derive(Debug, Clone)]
 pub struct SessionStart {
     /// The person.
-    pub principal: Principal,
+    pub principal: User,
     /// The handler that accepted the credential.
     pub handler: &'static str,
     /// Whether the person chose a remembered session.
@@ -120,7 +121,7 @@ impl Session {
         };
         Some(Self {
             id: body.id,
-            tgt,
+            tgt: SessionData::decode(tgt),
             created: body.created,
             hard_expiry: body.hard_expiry,
             last_used,
@@ -201,9 +202,9 @@ impl Tickets {
     }
 
     /// The user of a session as it was stored, with factors that have expired since.
-    pub fn stored_principal(&self, key: TicketKey) -> Option<Principal> {
+    pub fn stored_principal(&self, key: TicketKey) -> Option<User> {
         match self.handle.store().find(&key)?.body.payload {
-            Payload::Tgt(tgt) => Some(tgt.principal),
+            Payload::Tgt(tgt) => Some(User::decode(tgt.principal)),
             _ => None,
         }
     }
@@ -227,9 +228,10 @@ impl Tickets {
 
     /// The sessions under a user name that this node has, newest first. There are none if the user has more than a
     /// thousand, so that a request does not become slow.
-    pub fn few_sessions_of(&self, user: &str) -> impl Iterator<Item = Session> {
+    pub fn few_sessions_of(&self, user: &UserName) -> impl Iterator<Item = Session> {
         let store = self.handle.store();
-        let keys = (!store.may_have_more_sessions(user, 1_000)).then(|| store.sessions_of(user));
+        let keys = (!store.may_have_more_sessions(user.as_str(), 1_000))
+            .then(|| store.sessions_of(user.as_str()));
         let tickets = keys
             .into_iter()
             .flatten()
@@ -307,7 +309,7 @@ impl Tickets {
         let (lifetime, remember_me) = self.policy().of_session(start.remember_me);
         let now = self.now();
         let earlier = start.earlier;
-        let tgt = Tgt {
+        let tgt = SessionData {
             principal: start.principal,
             authenticated_at: earlier.map_or(now, |earlier| earlier.authenticated_at),
             handler: start.handler.to_owned(),
@@ -323,7 +325,7 @@ impl Tickets {
             life_ms: lifetime.life_ms.min(most(start.max_life)).min(left),
             idle_ms: lifetime.idle_ms.min(most(start.max_idle)),
             ancestors: Vec::new(),
-            payload: Payload::Tgt(tgt),
+            payload: Payload::Tgt(tgt.encode()),
             key_id: None,
             fields: Fields::default(),
         }

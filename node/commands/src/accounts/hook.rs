@@ -2,13 +2,11 @@
 
 use std::net::IpAddr;
 
-use castor_proto::ticket::Principal;
-
 use castor_config::Config;
 use castor_ops::outbound::Outbound;
 use castor_services::RegisteredService;
-use castor_services::authentication::HookScope;
 use castor_upstream::hook::{self, Event, Question, Verdict};
+use castor_user::{HookScope, User};
 
 /// What a call has in common with the next one.
 #[derive(Clone, Copy)]
@@ -32,7 +30,7 @@ pub(super) struct HookReport {
 
 impl Trial<'_> {
     /// Makes the calls of one login, and adds the hook's attributes to the user.
-    pub(super) async fn run(self, user: &mut Principal) -> HookReport {
+    pub(super) async fn run(self, user: &mut User) -> HookReport {
         let (settings, mut report) = (&self.config.hook, HookReport::default());
         let covered = self
             .service

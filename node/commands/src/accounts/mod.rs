@@ -11,8 +11,8 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use castor_authn::conflicts::{NameCheck, check_name, find_sources};
 use castor_ldap::{Lookup, SignIn};
-use castor_proto::ticket::Principal;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -21,21 +21,22 @@ use super::services::{at_node, find};
 use super::source::SourceArgs;
 use super::table::harmless;
 use super::{Done, Failure, password, print, print_json, say};
-use castor_authn::attributes::{Source, normalize};
+use castor_authn::attributes::Source;
 use castor_authn::costs::NameKey;
 use castor_authn::expiry::must_change;
 use castor_authn::file::FileAuthenticator;
 use castor_authn::ldap::{LdapAuthenticator, rejection_of};
 use castor_authn::password::HashPool;
-use castor_authn::spelling::{composed, composed_secret};
+use castor_authn::spelling::composed_secret;
 use castor_authn::sql::SqlAuthenticator;
 use castor_authn::{Authenticator, Credential, Notice, Verdict};
 use castor_config::{self as config, Config, Live};
 use castor_ops::outbound::{Outbound, OutboundMetrics, Trust, TrustError};
-use castor_services::authentication::is_mark;
 use castor_services::service_url::ServiceUrl;
 use castor_services::trial::{Found, TrialPerson};
 use castor_upstream::rest::RestAuthenticator;
+use castor_user::name::{normalize_name, to_nfc};
+use castor_user::{Account, User};
 use castor_util::clock::{Clock, Rng};
 
 /// Tests user accounts.
@@ -107,8 +108,9 @@ struct Said {
     is_silent: bool,
     /// The entry in a directory.
     dn: Option<String>,
+    stored_name: Option<String>,
     /// The person, if they can sign in.
-    person: Option<Principal>,
+    person: Option<Account>,
 }
 
 const NOBODY: &str = "no such user";
@@ -117,13 +119,15 @@ const NOBODY: &str = "no such user";
 #[derive(Default)]
 struct Report {
     handlers: Vec<Said>,
+    /// The other account sources that have the user's name.
+    conflicts: Vec<&'static str>,
     /// Sources of attributes, each with its result.
     sources: Vec<(&'static str, String)>,
     /// A source that is required did not answer.
     lacks_source: bool,
     /// Directories and sources that cannot be asked, each with the reason and the remedy.
     unusable: Vec<String>,
-    person: Option<(Principal, &'static str)>,
+    person: Option<(User, &'static str)>,
     application: Option<(String, Found)>,
     hook: hook::HookReport,
 }
@@ -140,7 +144,8 @@ pub(super) fn run(args: &AccountsArgs) -> Done {
         return upstream::run(args, config, provider, url.as_ref());
     }
     let typed = args.name.as_deref().unwrap_or_default();
-    let name = config.authn.user_name(typed);
+    let name = config.authn.parse_typed_name(typed);
+    let name = name.as_str();
     let mut unusable = Vec::new();
     let directories = config.authn.ldap.0.iter().map(LdapAuthenticator::open);
     let directories = usable(directories, &mut unusable);
@@ -169,11 +174,7 @@ pub(super) fn run(args: &AccountsArgs) -> Done {
         report.application =
             at_application(args, config, url.as_ref(), (typed, report.person.clone()))?;
     }
-    if let Some((person, _)) = &mut report.person {
-        person
-            .attributes
-            .retain(|(name, values)| !(values.is_empty() && is_mark(name)));
-    }
+
     if args.json {
         print_json(&report.as_json())?;
     } else {
@@ -224,7 +225,7 @@ fn at_application(
     args: &TestArgs,
     config: &Config,
     url: Option<&ServiceUrl>,
-    (name, known): (&str, Option<(Principal, &'static str)>),
+    (name, known): (&str, Option<(User, &'static str)>),
 ) -> Result<Option<(String, Found)>, Failure> {
     let Some(service) = &args.service else {
         return Ok(None);
@@ -291,10 +292,9 @@ async fn ask_all(
     password: Option<&Zeroizing<String>>,
 ) -> Report {
     let mut report = Report::default();
-    let mut earlier: Vec<&dyn Authenticator> = Vec::new();
+
     if let Some(users) = handlers.users {
         report.handlers.push(ask_file(users, name, password).await);
-        earlier.push(users);
     }
     let databases = handlers
         .databases
@@ -302,7 +302,10 @@ async fn ask_all(
         .map(|one| (one as &dyn Authenticator, None));
     let directories = handlers.directories.iter().map(|one| (one as _, Some(one)));
     let rest = handlers.rest.map(|one| (one as _, None));
-    for (handler, directory) in databases.chain(directories).chain(rest) {
+    let later: Vec<_> = databases.chain(directories).chain(rest).collect();
+    let mut all = Vec::from_iter(handlers.users.map(|one| one as &dyn Authenticator));
+    all.extend(later.iter().map(|(handler, _)| *handler));
+    for (handler, directory) in later {
         // As at a login: the handler that knows the name decides, and no other one gets the password.
         if report
             .handlers
@@ -315,20 +318,8 @@ async fn ask_all(
             Some(directory) => ask(directory, name, password).await,
             None => ask_handler(handler, name, password).await,
         };
-        let id = said.person.as_ref().map(|person| person.id.clone());
-        if let Some(id) = id.filter(|id| id != name) {
-            let mut taken = false;
-            for earlier in &earlier {
-                taken |= earlier.knows(&id).await == Some(true);
-            }
-            if taken {
-                said.person = None;
-                let says = format!(", but {id} is the name of another user in an earlier handler");
-                said.outcome.push_str(&says);
-            }
-        }
+        said.check_name(&all, report.handlers.len(), name).await;
         report.handlers.push(said);
-        earlier.push(handler);
     }
     let mut handlers = report.handlers.iter();
     let found = handlers.find_map(|said| Some((said.person.clone()?, said.handler)));
@@ -348,8 +339,8 @@ async fn ask_all(
             };
             report.sources.push((source.name(), outcome));
         }
-        person.attributes = normalize(person.attributes);
-        report.person = Some((person, handler));
+        report.conflicts = find_sources(&all, person.name.as_str(), Some(handler)).await;
+        report.person = Some((person.into(), handler));
     }
     report
 }
@@ -363,12 +354,12 @@ async fn ask_file(
         return ask_handler(users, name, password).await;
     }
     let said = |outcome, person| Said::new(users, outcome, person);
-    match users.person(name.trim()) {
+    match users.person(name) {
         Some(person) => said("found", Some(person)),
-        None if users.is_disabled(name.trim()) => {
+        None if users.is_disabled(name) => {
             said("found, but disabled: the user cannot log in", None)
         }
-        None if users.knows(name.trim()).await == Some(true) => said(
+        None if users.knows(name).await == Some(true) => said(
             "found, but cannot log in: castor config check shows what is wrong with the entry",
             None,
         ),
@@ -402,7 +393,10 @@ async fn ask_handler(
         }
     };
     match verdict {
-        Verdict::Accepted(person, _) => said(found, Some(person)),
+        Verdict::Accepted(person, details) => Said {
+            stored_name: details.stored_name,
+            ..said(found, Some(person))
+        },
         Verdict::Rejected(castor_authn::Rejection::UnknownUser) => said(NOBODY, None),
         Verdict::Rejected(why) | Verdict::Told(why) => {
             said(&format!("refused: {}", in_words(why.as_str())), None)
@@ -413,20 +407,45 @@ async fn ask_handler(
 }
 
 impl Said {
-    fn new(handler: &dyn Authenticator, outcome: &str, person: Option<Principal>) -> Self {
+    /// Refuses the account if a login would find its name taken.
+    async fn check_name(&mut self, all: &[&dyn Authenticator], position: usize, typed: &str) {
+        if let Some(Account { name, .. }) = &self.person
+            && check_name(all, position, typed, name, self.stored_name.as_deref()).await
+                == NameCheck::Taken
+        {
+            let _ = match self
+                .stored_name
+                .as_ref()
+                .filter(|stored| normalize_name(stored) != **stored)
+            {
+                Some(stored) => write!(
+                    self.outcome,
+                    ", but the stored name {stored:?} may pass for that of another user: correct it"
+                ),
+                None => write!(
+                    self.outcome,
+                    ", but {name} is the name of another user in an earlier handler"
+                ),
+            };
+            self.person = None;
+        }
+    }
+
+    fn new(handler: &dyn Authenticator, outcome: &str, person: Option<Account>) -> Self {
         Self {
             handler: handler.name(),
             is_unknown: outcome == NOBODY,
             is_silent: false,
             outcome: outcome.to_owned(),
             dn: None,
+            stored_name: None,
             person,
         }
     }
 }
 
 async fn ask(of: &LdapAuthenticator, name: &str, password: Option<&Zeroizing<String>>) -> Said {
-    let name = &*composed(name);
+    let name = &*to_nfc(name);
     let several = || "several entries have this name: narrow base or filter".to_owned();
     let mut is_silent = false;
     let mut silent = |error: castor_ldap::Error| {
@@ -475,6 +494,9 @@ async fn ask(of: &LdapAuthenticator, name: &str, password: Option<&Zeroizing<Str
         is_silent,
         outcome,
         dn: person.as_ref().map(|person| person.entry.dn.clone()),
+        stored_name: person
+            .as_ref()
+            .and_then(|person| of.stored_name(&person.entry, name)),
         person: None,
     };
     if let Some(person) = person.filter(|_| is_good) {
@@ -534,11 +556,12 @@ impl Report {
             let attributes: serde_json::Map<String, Value> = attributes
                 .map(|(name, values)| (name.clone(), json!(values)))
                 .collect();
-            json!({"user": person.id, "handler": handler, "attributes": attributes})
+            json!({"user": person.name, "handler": handler, "attributes": attributes})
         });
         json!({
             "handlers": handlers.collect::<Vec<_>>(),
             "sources": sources.collect::<Vec<_>>(),
+            "conflicts": self.conflicts,
             "unusable": self.unusable,
             "hook": self.hook.outcomes,
             "person": person,
@@ -554,6 +577,12 @@ impl Report {
                 let _ = writeln!(out, "  entry: {}", harmless(dn));
             }
         }
+        for source in &self.conflicts {
+            let _ = writeln!(
+                out,
+                "conflict: {source} also has this user name; if it is another user, rename one of them"
+            );
+        }
         for why in &self.unusable {
             let _ = writeln!(out, "not queried: {}", harmless(why));
         }
@@ -564,8 +593,8 @@ impl Report {
             let _ = writeln!(out, "hook, {}", harmless(outcome));
         }
         if let Some((person, _)) = &self.person {
-            let _ = writeln!(out, "\nuser name: {}", harmless(&person.id));
-            for (name, values) in &person.attributes {
+            let _ = writeln!(out, "\nuser name: {}", harmless(person.name.as_str()));
+            for (name, values) in person.attributes.iter() {
                 let _ = writeln!(out, "{}: {}", harmless(name), harmless(&values.join(", ")));
             }
         }
@@ -585,6 +614,7 @@ mod tests {
         let refusal = |is_silent: bool| {
             let said = Said {
                 handler: "ldap",
+                stored_name: None,
                 outcome: "refuses a search with code 32".to_owned(),
                 is_unknown: !is_silent,
                 is_silent,

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use castor_proto::ticket::Principal;
 use serde_json::{Map, Value, json};
 
 use super::{TestArgs, at_application};
@@ -17,9 +16,9 @@ use crate::table::harmless;
 use crate::{Done, Failure, print, print_json, say};
 use castor_api::upstream::{TrialAnswer, UpstreamList, UpstreamState, UpstreamTrial};
 use castor_config::Config;
-use castor_services::authentication::{AuthenticationMut, FactorProof, UpstreamLogin};
 use castor_services::service_url::ServiceUrl;
 use castor_services::upstream::HANDLER;
+use castor_user::{Account, FactorProof, LoginMethod, User, UserName};
 use castor_util::clock::{Rng, monotonic};
 use castor_util::percent::encode;
 use castor_util::words::hexadecimal;
@@ -56,8 +55,8 @@ pub(super) fn run(args: &TestArgs, config: &Config, name: &str, url: Option<&Ser
     let trial = wait(&client, &id, provider)?;
     let application = match person(&trial, &provider.name) {
         Some(person) => {
-            let name = person.id.clone();
-            at_application(args, config, url, (&name, Some((person, HANDLER))))?
+            let name = person.name.clone();
+            at_application(args, config, url, (name.as_str(), Some((person, HANDLER))))?
         }
         None => None,
     };
@@ -141,15 +140,14 @@ fn wait(client: &Client, id: &str, provider: &UpstreamState) -> anyhow::Result<U
 }
 
 /// The person as their session would have them.
-fn person(trial: &UpstreamTrial, provider: &str) -> Option<Principal> {
-    let mut person = Principal {
-        id: trial.user.clone()?,
-        attributes: trial.attributes.clone(),
-    };
-    let mut marks = AuthenticationMut::of(&mut person);
-    marks.set_upstream(provider, &UpstreamLogin::default(), Vec::new());
+fn person(trial: &UpstreamTrial, provider: &str) -> Option<User> {
+    let mut person = User::from(Account {
+        name: UserName::from_stored(trial.user.clone()?),
+        attributes: trial.attributes.clone().into(),
+    });
+    person.login.method = LoginMethod::at_idp(provider);
     if let Some(factor) = &trial.factor {
-        marks.set_factor(factor, FactorProof::Presented);
+        person.login.set_factor(factor, FactorProof::Presented);
     }
     Some(person)
 }

@@ -19,9 +19,9 @@ use serde_json::Value;
 use super::source::SourceArgs;
 use super::table::harmless;
 use super::{Done, Failure, print, print_json, say};
-use castor_authn::spelling::folded;
 use castor_config::{self as config, types::AuditOutput};
 use castor_ops::audit::Action;
+use castor_user::UserKey;
 use castor_util::clock::Clock;
 use follow::Follower;
 use interval::Interval;
@@ -178,7 +178,7 @@ impl Filter {
         let action = self.actions.is_empty() || self.actions.iter().any(|a| is("action", a));
         let is_who = |who: &str| {
             let found = event["who"].as_str().unwrap_or_default();
-            folded(found) == folded(who)
+            UserKey::of(found) == UserKey::of(who)
         };
         action && self.who.as_deref().is_none_or(is_who)
     }

@@ -1,7 +1,7 @@
 //! The codes of all findings. The comment above a code is its section in docs/reference/doctor.md, which is generated from this file.
 
 /// A code never changes its meaning, because operators accept findings by it.
-pub(super) const CODES: [&str; 48] = [
+pub(super) const CODES: [&str; 49] = [
     // A certificate has expired, or expires within 14 days. A node with an expired certificate cannot connect to its peers:
     // [renew it](../operating/keys.md). The check also covers the last certificate of an external SAML IdP, and
     // [Castor's own certificate for that IdP](../operating/upstream.md#saml-2).
@@ -31,6 +31,9 @@ pub(super) const CODES: [&str; 48] = [
     // [Duo](../operating/factors.md#duo) rejects the requests of the local node, or a service accepts only Duo and Duo is not configured.
     // The finding includes Duo's own message.
     "duo",
+    // Several account sources have the same user name, so one account may hide another. See
+    // [Name conflicts](../operating/passwords.md#name-conflicts).
+    "user-name-conflict",
     // Your metadata announces an entity category, but no definition releases all of its attributes. SPs in this category list your
     // institution, and then refuse its users. Release the attributes, or remove the category from `federation.categories`.
     //

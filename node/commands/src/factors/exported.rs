@@ -17,7 +17,7 @@ use jiff::{Timestamp, Zoned};
 use serde_json::{Value, json};
 
 use crate::table::harmless;
-use castor_authn::spelling::folded;
+use castor_user::UserKey;
 use castor_util::text::decode;
 use castor_util::words::hexadecimal;
 
@@ -36,7 +36,7 @@ const OF_DEVICES: [&str; 3] = ["username", "secretKey", "credential"];
 #[derive(Default)]
 pub(super) struct Exported {
     /// The factors of each person, by their name in one spelling.
-    people: BTreeMap<String, Person>,
+    people: BTreeMap<UserKey, Person>,
     /// What cannot be taken, and why.
     pub(super) refused: Vec<String>,
 }
@@ -103,10 +103,13 @@ impl Exported {
             _ => app(device),
         };
         let taken = read.and_then(|factor| {
-            let person = self.people.entry(folded(user)).or_insert_with(|| Person {
-                name: user.to_owned(),
-                ..Person::default()
-            });
+            let person = self
+                .people
+                .entry(UserKey::of(user))
+                .or_insert_with(|| Person {
+                    name: user.to_owned(),
+                    ..Person::default()
+                });
             if is_key {
                 return person.add_key(factor);
             }

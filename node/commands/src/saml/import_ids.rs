@@ -15,9 +15,9 @@ use crate::client::{Client, read_answer};
 use crate::table::harmless;
 use crate::{Done, print, print_json, say};
 use castor_api::saml::Imported;
-use castor_authn::spelling::folded;
 use castor_cluster::documents::name_ids::{KnownName, Wish, place};
 use castor_config::source::read_up_to;
+use castor_user::UserKey;
 use castor_util::words::count_of;
 
 /// Largest file that is read: about a million rows.
@@ -67,7 +67,7 @@ pub(super) struct ImportIdsArgs {
 #[derive(Debug, Default)]
 struct Found {
     /// By document, and within it by application and folded user name: so every document is written once.
-    names: BTreeMap<String, BTreeMap<(String, String), KnownName>>,
+    names: BTreeMap<String, BTreeMap<(String, UserKey), KnownName>>,
     /// The identity providers that have given out names.
     issuers: BTreeSet<String>,
     deactivated: usize,
@@ -235,7 +235,7 @@ impl Found {
         found.refused.extend(unclear.reasons);
         rows.sort_by(|one, other| one.created.cmp(&other.created));
         for entry in rows {
-            if !unclear.names.contains(&folded(&entry.person)) {
+            if !unclear.names.contains(&UserKey::of(&entry.person)) {
                 found.add_row(&entry);
             }
         }
@@ -253,8 +253,8 @@ impl Found {
             self.deactivated += 1;
             known.ended.extend(known.name.take());
         }
-        let person = folded(&known.person);
-        let document = self.names.entry(place(&person).key).or_default();
+        let person = UserKey::of(&known.person);
+        let document = self.names.entry(place(person.as_str()).key).or_default();
         let former = document.entry((known.application.clone(), person));
         let former = former.or_default();
         // Of several ids, a Shibboleth identity provider gives out the newest.

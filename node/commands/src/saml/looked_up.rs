@@ -7,8 +7,8 @@ use serde_json::json;
 use crate::client::{Client, read_answer};
 use crate::table::harmless;
 use castor_api::accounts::Unknown;
-use castor_authn::spelling::folded;
 use castor_cluster::documents::name_ids::KnownName;
+use castor_user::UserKey;
 use castor_util::words::count_of;
 
 /// So many people are looked up: enough to notice names of another form, and few enough for a directory.
@@ -33,7 +33,9 @@ impl LookedUp {
     ) -> Option<Self> {
         let mut people = BTreeMap::new();
         for known in names {
-            people.entry(folded(&known.person)).or_insert(&known.person);
+            people
+                .entry(UserKey::of(&known.person))
+                .or_insert(&known.person);
             if people.len() == LOOKED_UP_MAX {
                 break;
             }

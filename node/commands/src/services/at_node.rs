@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use castor_proto::ticket::Principal;
 use serde_json::json;
 
 use crate::client::{Client, NodeArgs, read_answer};
@@ -20,6 +19,7 @@ use castor_services::before::Missing;
 use castor_services::copies::{COPIES, load_in_force};
 use castor_services::file::Loaded;
 use castor_services::stored::StoredDefinition;
+use castor_user::User;
 use castor_util::words::count_of;
 
 /// How long the node may take; then its files are enough.
@@ -131,10 +131,10 @@ fn settings(client: &Client) -> anyhow::Result<Settings> {
 pub(super) fn name_at(
     client: &Client,
     entity_id: &str,
-    person: &Principal,
+    person: &User,
 ) -> anyhow::Result<SamlTrial> {
-    let visit = json!({
-        "application": entity_id,
+    let person = person.clone().encode();
+    let visit = json!({ "application": entity_id,
         "user": person.id,
         "attributes": person.attributes,
     });

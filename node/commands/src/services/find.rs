@@ -22,6 +22,7 @@ use castor_services::oidc::names;
 use castor_services::registry::Snapshot;
 use castor_services::service_url::ServiceUrl;
 use castor_services::trial::{self, Found, TrialAddress, TrialPerson};
+use castor_user::User;
 use castor_util::clock::Clock;
 
 #[derive(Debug, Args)]
@@ -118,7 +119,7 @@ pub(crate) fn find_provider(
             Err(error) => say(&format!(
                 "{entity_id} may have a stored NameID for {}, which only a running node can show: \
                  {error:#}",
-                person.id
+                person.name
             )),
         }
     }
@@ -143,7 +144,9 @@ fn in_users_file(config: &Config, user: &str) -> Result<TrialPerson, Failure> {
     if let Some(problems) = users.as_ref().and_then(FileAuthenticator::problems) {
         say(&format!("refused: {}", harmless(&problems)));
     }
-    let person = users.and_then(|users| users.person(config.authn.user_name(user)));
+    let person = users
+        .and_then(|users| users.person(config.authn.parse_typed_name(user).as_str()))
+        .map(User::from);
     Ok(TrialPerson {
         name: user.to_owned(),
         known: person.map(|person| (person, "file")),

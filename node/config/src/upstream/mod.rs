@@ -16,13 +16,14 @@ use super::federation::Translated;
 use super::ldap::{Directories, within};
 use super::types::Link;
 use super::value::{Mismatch, Value};
+use castor_user::{UpstreamLogin, UserKey};
 
 pub use protocols::{
     Cas, ClientAuthentication, GitHub, Header, Oidc, Protocol, Saml, is_protected,
 };
 
 /// What Apereo CAS calls the handler of a sign-in at another provider.
-pub const HANDLER: &str = "DelegatedClientAuthenticationHandler";
+pub const HANDLER: &str = UpstreamLogin::HANDLER;
 
 /// Most providers.
 const UPSTREAMS_MAX: usize = 32;
@@ -386,13 +387,14 @@ impl Upstream {
 impl Upstreams {
     /// The provider that alone may give this name to somebody without an account.
     pub fn owner_of(&self, name: &str) -> Option<&Upstream> {
-        let name = name.to_lowercase();
+        let key = UserKey::of(name);
+        let name = key.as_str();
         let domain = name.rsplit_once('@').map(|(_, domain)| domain);
         // The most exact rule wins.
         let rank = |one: &Upstream| match (one.prefix.as_deref(), domain) {
             _ if one.account == Account::Required => None,
             (Some(""), _) => Some(3),
-            (Some(prefix), _) => name.starts_with(&prefix.to_lowercase()).then_some(0),
+            (Some(prefix), _) => name.starts_with(UserKey::of(prefix).as_str()).then_some(0),
             (None, None) => None,
             (None, Some(_)) if one.domains.is_empty() => Some(2),
             (None, Some(domain)) => {

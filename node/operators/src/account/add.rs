@@ -13,7 +13,6 @@ use zeroize::Zeroizing;
 use super::{SignedInRequest, passkeys};
 use castor_factors::webauthn::WebauthnError;
 use castor_ops::audit::{Action, Reason, Why};
-use castor_services::authentication::Authentication;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds::{self, Answer, Asking, NotProved, Seed};
 use castor_sso::factors::record::{NotAdded, tidy};
@@ -34,7 +33,7 @@ impl SignedInRequest {
         let context = self.context();
         if !record.is_guarded() && context.has_duo() {
             // *Security*: a first factor that is set up with the password alone would get round Duo.
-            if !Authentication::of(&self.session.tgt.principal).has_verified_factor() {
+            if !self.session.tgt.principal.login.has_verified_factor() {
                 let (prefix, service) = (context.sso.prefix(), form::encode(ACCOUNT.service));
                 let duo = Factor::Duo.id();
                 let login = format!("{prefix}{LOGIN}?service={service}&authn_method={duo}");
@@ -200,7 +199,7 @@ pub(super) async fn confirm(request: SignedInRequest, factor: Factor) -> Respons
         Ok((name, !record.recovery.is_empty()))
     };
     let (name, has_codes) = match factors
-        .revise(request.person(), request.person(), add)
+        .revise(request.person(), request.person().as_str(), add)
         .await
     {
         Ok(Ok(added)) => added,
@@ -218,7 +217,7 @@ impl SignedInRequest {
             let why = Why::new(Reason::KeyNotRegistered, None).saying(&error.to_string());
             self.context().audit_refusal(
                 Action::SecondFactorFailed,
-                Some(self.person()),
+                Some(self.person().as_str()),
                 format!("a new key: {error}"),
                 why,
             );
@@ -240,7 +239,7 @@ impl SignedInRequest {
         };
         context.audit(
             Action::SecondFactorRegistered,
-            Some(self.person()),
+            Some(self.person().as_str()),
             format!("{recorded}: {name}"),
         );
         self.tell(mail, self.given("sealed"));

@@ -68,10 +68,10 @@ pub(super) async fn take_back(request: SignedInRequest) -> Response {
     }
     let (context, name) = (request.context(), request.name_of(application));
     if let Some(entity_id) = noticed(application) {
-        context.audit(Action::NoticeForgotten, Some(person), entity_id);
+        context.audit(Action::NoticeForgotten, Some(person.as_str()), entity_id);
         return request.done("", "account_notice_forgotten", &[("name", name)]);
     }
-    context.audit(Action::ConsentTakenBack, Some(person), application);
+    context.audit(Action::ConsentTakenBack, Some(person.as_str()), application);
     gate::end_client_tokens(&context, person, application).await;
     request.done("", "account_taken_back", &[("name", name)])
 }

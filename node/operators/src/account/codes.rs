@@ -31,17 +31,21 @@ pub(super) async fn make(request: SignedInRequest) -> Response {
             return Err("account_codes_before");
         }
         record.recovery = codes.iter().map(|code| code.hash(&key)).collect();
-        record.codes_for.clear();
+        record.codes_for = None;
         Ok(())
     };
     match factors
-        .revise(request.person(), request.person(), replace)
+        .revise(request.person(), request.person().as_str(), replace)
         .await
     {
         Ok(Ok(())) => {
             let what = "recovery codes";
             let context = request.context();
-            context.audit(Action::SecondFactorRegistered, Some(request.person()), what);
+            context.audit(
+                Action::SecondFactorRegistered,
+                Some(request.person().as_str()),
+                what,
+            );
             request.tell(What::Codes, &request.client.request_id);
             let codes = codes.iter().map(|code| code.text().to_string());
             request.page(

@@ -36,7 +36,6 @@ use crate::site::signed_in_request::UncheckedRequest;
 use crate::site::{Again, ProvenChange, Site, pending_form, signed_in_request};
 use castor_cluster::tickets::Session;
 use castor_ops::server::Peer;
-use castor_services::authentication::Authentication;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds;
 use castor_sso::factors::record::FRESH_MS;
@@ -44,6 +43,7 @@ use castor_sso::factors::{Factors, Record};
 use castor_sso::mail::What;
 use castor_sso::sign_in::Sso;
 use castor_sso::sign_in::sites::{ACCOUNT, Entry};
+use castor_user::UserName;
 use castor_web::WebError;
 use castor_web::pages::ErrorKind;
 use castor_web::routing::{get, post};
@@ -157,21 +157,20 @@ impl Site for Account {
             true => SETUP_MS,
             false => FRESH_MS,
         };
-        if Authentication::of(&tgt.principal)
-            .bypass_code_end()
-            .is_some()
-        {
+        if tgt.principal.login.bypass_code_end().is_some() {
             // *Security*: who sets up a factor with it could go on after its end.
-            return Err(Box::new(request.refuse("pass", &tgt.principal.id)));
+            return Err(Box::new(
+                request.refuse("pass", tgt.principal.name.as_str()),
+            ));
         }
         let record = sso
             .factors
             .as_ref()
-            .map(|factors| factors.of(&tgt.principal.id));
+            .map(|factors| factors.of(&tgt.principal.name));
         let own = change.session.key();
         let is_open = record.is_some_and(|record| record.is_ok_and(|one| one.is_open_to(&own)));
         match request.age_of_proof(tgt) <= limit
-            && (is_open || Authentication::of(&tgt.principal).has_verified_factor())
+            && (is_open || tgt.principal.login.has_verified_factor())
         {
             true => Ok(None),
             false => request.prove_again(tgt),
@@ -184,8 +183,8 @@ impl Site for Account {
 }
 
 impl SignedInRequest {
-    fn person(&self) -> &str {
-        &self.session.tgt.principal.id
+    fn person(&self) -> &UserName {
+        &self.session.tgt.principal.name
     }
 
     /// The factors of everybody; the refusal is the answer.
@@ -209,7 +208,7 @@ impl SignedInRequest {
     fn tell(&self, what: What, event: &str) {
         let person = &self.session.tgt.principal;
         let context = self.context();
-        context.tell((&person.id, &person.attributes), what, event);
+        context.tell((&person.name, &person.attributes), what, event);
     }
 
     /// The answer to a change that could not be stored.

@@ -7,11 +7,10 @@ use super::SignedInRequest;
 use super::needed_factors::{Demand, is_missed};
 use crate::admin::{Filter, Pick, handle_of};
 use castor_cluster::tickets::Offline;
-use castor_proto::ticket::Principal;
-use castor_services::authentication::Authentication;
 use castor_services::factors::Factor;
 use castor_sso::factors::kinds;
 use castor_sso::factors::{Browser, Record};
+use castor_user::User;
 use castor_web::agent;
 
 /// Most sessions that are shown, the last used first.
@@ -30,9 +29,8 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
         Err(refusal) => return *refusal,
     };
     let filter = Filter {
-        user: Some(request.person().to_owned()),
         limit: Some(SESSIONS),
-        ..Filter::default()
+        ..Filter::of_user(request.person())
     };
     let found = match request
         .site
@@ -79,8 +77,8 @@ pub(super) async fn show(request: SignedInRequest) -> Response {
 }
 
 /// What people call the other provider at which somebody has signed in.
-fn provider_of(request: &SignedInRequest, person: &Principal) -> Option<String> {
-    let name = Authentication::of(person).provider()?;
+fn provider_of(request: &SignedInRequest, person: &User) -> Option<String> {
+    let name = person.login.provider()?;
     let provider = request.site.sso.upstreams.find(name);
     Some(provider.map_or_else(|| name.to_owned(), |one| request.context().title_of(&one)))
 }

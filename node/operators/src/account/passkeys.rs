@@ -4,13 +4,12 @@ use axum::response::Response;
 use minijinja::{Value, context};
 
 use super::SignedInRequest;
-use castor_authn::Identity;
 use castor_ops::audit::Action;
-use castor_services::authentication::{Authentication, Method};
 use castor_sso::factors::Record;
 use castor_sso::factors::kinds::key::signals;
 use castor_sso::mail::What;
 use castor_sso::sign_in::sites::ACCOUNT;
+use castor_user::AccountId;
 use castor_web::form::encode;
 use castor_web::paths::LOGIN;
 
@@ -45,11 +44,11 @@ impl SignedInRequest {
 }
 
 /// Notes whose passkeys a record has; false if that cannot be known, or is somebody else.
-pub(super) fn bind(record: &mut Record, identity: &Identity) -> bool {
+pub(super) fn bind(record: &mut Record, identity: &AccountId) -> bool {
     if record.owner.is_empty() {
         record.owner = identity.id().unwrap_or_default().to_owned();
     }
-    identity.is_that_of(&record.owner)
+    identity.matches(&record.owner)
 }
 
 /// `POST /account/alone`: lets a key sign in without a password, or takes that back.
@@ -64,7 +63,7 @@ pub(super) async fn set_alone(request: SignedInRequest) -> Response {
         return request.refused("", "account_passkey_off", &[]);
     }
     // A second factor is worth nothing without the password, so only that can make more of it.
-    if alone && Authentication::of(&request.session.tgt.principal).method() == Method::Passkey {
+    if alone && request.session.tgt.principal.login.is_passkey() {
         let (prefix, service) = (context.sso.prefix(), encode(ACCOUNT.service));
         return context.redirect(&format!(
             "{prefix}{LOGIN}?service={service}&renew=true&choose=password"
@@ -80,7 +79,7 @@ pub(super) async fn set_alone(request: SignedInRequest) -> Response {
         Ok((key.name.clone(), is_new))
     };
     let (name, is_new) = match factors
-        .revise(request.person(), request.person(), set)
+        .revise(request.person(), request.person().as_str(), set)
         .await
     {
         Ok(Ok(changed)) => changed,
@@ -94,7 +93,7 @@ pub(super) async fn set_alone(request: SignedInRequest) -> Response {
     if is_new {
         context.audit(
             action,
-            Some(request.person()),
+            Some(request.person().as_str()),
             format!("sign-in without a password: {name}"),
         );
     }

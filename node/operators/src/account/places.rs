@@ -26,7 +26,7 @@ pub(super) async fn forget(request: SignedInRequest) -> Response {
         record.browsers.len() < before
     };
     match factors
-        .change(request.person(), request.person(), forget)
+        .change(request.person(), request.person().as_str(), forget)
         .await
     {
         Ok(true) => {
@@ -35,7 +35,11 @@ pub(super) async fn forget(request: SignedInRequest) -> Response {
                 _ => "a remembered browser",
             };
             let context = request.context();
-            context.audit(Action::SecondFactorRemoved, Some(request.person()), what);
+            context.audit(
+                Action::SecondFactorRemoved,
+                Some(request.person().as_str()),
+                what,
+            );
             request.done("", "account_forgotten", &[])
         }
         Ok(false) => request.done("", "account_forgotten_before", &[]),
@@ -47,11 +51,10 @@ pub(super) async fn forget(request: SignedInRequest) -> Response {
 pub(super) async fn end(request: SignedInRequest) -> Response {
     let one = Some(request.given("session")).filter(|one| !one.is_empty());
     let filter = Filter {
-        user: Some(request.person().to_owned()),
         handle: one.map(str::to_owned),
         except: Some(request.session.key()),
         limit: Some(LIMIT_MAX),
-        ..Filter::default()
+        ..Filter::of_user(request.person())
     };
     let admin = &request.site.admin;
     match admin.end_sessions(&request.actor(), &filter).await {

@@ -20,7 +20,7 @@ pub(super) async fn rename(request: SignedInRequest) -> Response {
     let (id, wish) = (request.given("factor"), request.given("name"));
     let rename = |record: &mut Record| record.rename(id, wish).ok_or(());
     match factors
-        .revise(request.person(), request.person(), rename)
+        .revise(request.person(), request.person().as_str(), rename)
         .await
     {
         Ok(Ok(name)) => request.done("", "account_renamed", &[("name", name)]),
@@ -59,13 +59,17 @@ pub(super) async fn remove(request: SignedInRequest) -> Response {
         Ok((factor, name))
     };
     match factors
-        .revise(request.person(), request.person(), remove)
+        .revise(request.person(), request.person().as_str(), remove)
         .await
     {
         Ok(Ok((factor, name))) => {
             let what = format!("{}: {name}", factor.names().recorded);
             let context = request.context();
-            context.audit(Action::SecondFactorRemoved, Some(request.person()), what);
+            context.audit(
+                Action::SecondFactorRemoved,
+                Some(request.person().as_str()),
+                what,
+            );
             request.tell(What::Removed(factor), &request.client.request_id);
             let place = match request.has_passkeys() {
                 true => format!("?{}", super::passkeys::REMOVED),

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::Actuator;
 use super::input::{ParsedQuery, bad, given};
 use crate::admin::Actor;
-use castor_authn::spelling::folded;
 use castor_ops::audit::Action;
+use castor_user::UserKey;
 
 /// Selects events; an event must match every given field.
 #[derive(Debug, Deserialize)]
@@ -60,7 +60,7 @@ pub(super) async fn events(
     let masks = principal.map(|principal| actuator.sso.throttle.masks(principal));
     let is_asked = |who: &Value| {
         let who = who.as_str().unwrap_or_default();
-        principal.is_none_or(|principal| folded(principal) == folded(who))
+        principal.is_none_or(|principal| UserKey::of(principal) == UserKey::of(who))
             || masks.as_ref().is_some_and(|masks| masks.contains(who))
     };
     let events: Vec<Value> = (kept.iter())

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Extension, State};
 use axum::response::{IntoResponse as _, Response};
-use castor_proto::ticket::Principal;
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -27,6 +26,7 @@ use castor_services::access::{Access, Asking};
 use castor_services::release::Released;
 use castor_services::service_url::ServiceUrl;
 use castor_sso::gate;
+use castor_user::User;
 use castor_util::clock;
 
 /// The person and the application. Contains a password: do not print it.
@@ -120,7 +120,8 @@ async fn person(
                 Box::new(refusal(StatusCode::NOT_FOUND, says)),
             )
         };
-        let meant = config.authn.user_name(username);
+        let meant = config.authn.parse_typed_name(username);
+        let meant = meant.as_str();
         return match sso.authn.admit(meant).await {
             Admission::Yes(account) => Ok(*account),
             Admission::No(_) => Err(unknown()),
@@ -168,7 +169,7 @@ fn described(
     actuator: &Actuator,
     registered: &Arc<RegisteredService>,
     url: &ServiceUrl,
-    principal: &Principal,
+    principal: &User,
     handler: &str,
 ) -> Value {
     let headers = HeaderMap::new();
@@ -193,7 +194,7 @@ fn described(
     let shown = xml::write(&outcome);
     let single = Single::of(actuator.sso.config.load().validation.json_lists);
     json!({
-        "uid": principal.id,
+        "uid": principal.name,
         "username": released.as_ref().map(|released| &released.user),
         "attributes": attributes,
         "service": url.as_str(),

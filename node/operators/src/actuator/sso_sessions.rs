@@ -18,7 +18,6 @@ use super::Actuator;
 use super::input::{ParsedQuery, Slice, bad, given};
 use crate::admin::{Actor, Ended, Filter, LIMIT_MAX, Pick, Session, failed, handle_of, refusal};
 use castor_ops::audit::masked;
-use castor_services::authentication::{Authentication, is_hidden};
 use castor_services::upstream;
 use castor_util::clock;
 
@@ -151,7 +150,7 @@ async fn list_of(
     let sessions: Vec<&Session> = found.sessions.iter().skip(slice.from).collect();
     let people: BTreeSet<&str> = sessions
         .iter()
-        .map(|s| s.tgt.principal.id.as_str())
+        .map(|s| s.tgt.principal.name.as_str())
         .collect();
     let shown: Vec<Value> = sessions
         .iter()
@@ -172,11 +171,13 @@ async fn list_of(
 fn described(session: &Session, ring: &KeyRing, handle: &Handle) -> Value {
     let when = |ms| format!("{:.3}", clock::timestamp(handle.date(ms)));
     let Session { entry, body, tgt } = session;
-    let attributes: Map<String, Value> = (tgt.principal.attributes.iter())
-        .filter(|(name, _)| !is_hidden(name))
+    let attributes: Map<String, Value> = tgt
+        .principal
+        .releasable_attributes()
+        .iter()
         .map(|(name, _)| (name.clone(), json!([HIDDEN])))
         .collect();
-    let authentication = match Authentication::of(&tgt.principal).provider() {
+    let authentication = match tgt.principal.login.provider() {
         Some(name) => {
             json!({ "successfulAuthenticationHandlers": [upstream::HANDLER], "clientName": [name] })
         }
@@ -189,7 +190,7 @@ fn described(session: &Session, ring: &KeyRing, handle: &Handle) -> Value {
         })
         .collect();
     json!({
-        "authenticated_principal": tgt.principal.id,
+        "authenticated_principal": tgt.principal.name,
         "authentication_date": handle.date(tgt.authenticated_at),
         "authentication_date_formatted": when(tgt.authenticated_at),
         "creation_date_formatted": when(body.created),

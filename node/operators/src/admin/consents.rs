@@ -16,6 +16,7 @@ use castor_cluster::documents::ChangeRefusal;
 use castor_ops::audit::Action;
 use castor_sso::consents::{Answers, Consents};
 use castor_sso::factors::source_of;
+use castor_user::UserName;
 
 impl Admin {
     fn consents(&self) -> Option<Consents> {
@@ -26,7 +27,7 @@ impl Admin {
     }
 
     async fn has_left(&self, answers: &Answers) -> Result<bool, Silent> {
-        let found = self.owner_of_name((&answers.person, &answers.owner));
+        let found = self.owner_of_name((answers.person.as_str(), &answers.owner));
         Ok(!matches!(found.await?.0, Owner::Same | Owner::Unasked(_)))
     }
 }
@@ -57,7 +58,7 @@ pub(super) async fn list(
         *owners.sources.entry(source.clone()).or_default() += 1;
         match admin.has_left(&answers).await {
             Ok(true) => owners.people.push(Owned {
-                user: answers.person,
+                user: answers.person.into(),
                 owner: Owner::Gone,
                 source,
             }),
@@ -78,7 +79,11 @@ pub(super) async fn clean(
         return refused(&ChangeRefusal::NotReady);
     };
     let mut removed = Vec::new();
-    for answers in users.iter().filter_map(|user| consents.under(user)) {
+    // The command sends back the names of stored documents.
+    for answers in users
+        .iter()
+        .filter_map(|user| consents.under(&UserName::from_stored(user)))
+    {
         match admin.has_left(&answers).await {
             Ok(true) => {}
             Ok(false) => continue,
@@ -92,7 +97,7 @@ pub(super) async fn clean(
             answers.person
         );
         admin.record(&actor, Action::ConsentsRemoved, what);
-        removed.push(answers.person);
+        removed.push(answers.person.into());
     }
     Json(Cleaned { removed }).into_response()
 }

@@ -23,6 +23,7 @@ use castor_sso::factors::kinds::{self, key::work_here};
 use castor_sso::factors::operators::{LeftOut, Newcomer, Reset};
 use castor_sso::factors::{Factors, Record, Unreadable};
 use castor_sso::mail::{Notice, What};
+use castor_user::{TypedName, UserName};
 use castor_util::clock;
 use castor_web::paths::ACCOUNT;
 
@@ -68,7 +69,7 @@ pub(crate) enum ResetDone {
     Changed,
     /// The factors are gone.
     Done {
-        person: String,
+        person: UserName,
         pass: SecretText,
         until: u64,
         ended: usize,
@@ -86,7 +87,7 @@ impl Admin {
     pub(crate) async fn factors_of(&self, actor: &Actor, user: &str) -> Result<Record, Hindrance> {
         let shown = self.named(user).await;
         self.record(actor, Action::SecondFactorsListed, format!("user={shown}"));
-        Ok(self.second_factors()?.of(user)?)
+        Ok(self.second_factors()?.find(&TypedName::new(user))?)
     }
 
     /// The factors of everybody, and how many records cannot be opened.
@@ -108,7 +109,11 @@ impl Admin {
 
     /// Whether a name may be mistyped, so that a pass for it would help nobody.
     pub(crate) async fn doubt(&self, user: &str) -> Option<Doubt> {
-        let record = self.second_factors().ok()?.of(user).ok()?;
+        let record = self
+            .second_factors()
+            .ok()?
+            .find(&TypedName::new(user))
+            .ok()?;
         if record.is_guarded() || record.is_off() || record.wish.is_some() {
             return None;
         }
@@ -118,7 +123,7 @@ impl Admin {
     /// The same for somebody who may have got a pass already: the name may have been mistyped then, too.
     pub(crate) async fn doubt_anew(&self, record: &Record) -> Option<Doubt> {
         match record.factors().is_empty() {
-            true => Some(self.doubt_without_record(&record.person).await),
+            true => Some(self.doubt_without_record(record.person.as_str()).await),
             false => None,
         }
     }
@@ -158,11 +163,11 @@ impl Admin {
     pub(crate) async fn reset_factors(
         &self,
         helper: &Helper,
-        user: &str,
+        user: &TypedName,
         seen: Option<&str>,
     ) -> Result<ResetDone, NotHelped> {
-        self.may_help(helper, user).await?;
-        let (admin, actor, user) = (self.clone(), helper.actor.clone(), user.to_owned());
+        let user = self.authorize_help(helper, user).await?;
+        let (admin, actor) = (self.clone(), helper.actor.clone());
         let seen = seen.map(str::to_owned);
         let resetting =
             tokio::spawn(async move { admin.reset_now(&actor, &user, seen.as_deref()).await });
@@ -173,7 +178,7 @@ impl Admin {
     async fn reset_now(
         &self,
         actor: &Actor,
-        user: &str,
+        user: &UserName,
         seen: Option<&str>,
     ) -> Result<ResetDone, ChangeRefusal> {
         let factors = self.second_factors().map_err(|_| ChangeRefusal::NotReady)?;
@@ -212,7 +217,7 @@ impl Admin {
         // Each pass is an event of its own.
         factors.tell(notice, &format!("reset {until}"));
         let filter = Filter {
-            user: Some(person.clone()),
+            user: Some(person.to_string()),
             limit: Some(LIMIT_MAX),
             ..Filter::default()
         };
@@ -253,7 +258,7 @@ fn shown(record: &Record, now: u64, factors: Option<&Factors>) -> Person {
         things.collect()
     };
     Person {
-        user: record.person.clone(),
+        user: record.person.to_string(),
         recovery_codes: record.recovery.len(),
         remembered_browsers: record.browsers.iter().filter(|one| now < one.until).count(),
         codes_off: record.is_off(),
@@ -308,14 +313,15 @@ pub(super) async fn reset(
     Extension(helper): Extension<Helper>,
     Form(Named { user, force }): Form<Named>,
 ) -> Response {
-    if user.trim().is_empty() {
+    let user = &TypedName::new(&user);
+    if user.is_empty() {
         return refusal(
             StatusCode::BAD_REQUEST,
             "specify the user whose factors to remove",
         );
     }
-    let user = user.trim();
-    if let Some(doubt) = admin.doubt(user).await.filter(|_| !force) {
+
+    if let Some(doubt) = admin.doubt(user.as_str()).await.filter(|_| !force) {
         let says = format!(
             "{user}: {doubt}. Check the spelling. To issue a bypass code for enrolling a first \
              factor, repeat with --force"
@@ -343,7 +349,7 @@ pub(super) async fn reset(
             waits: None,
             done: Some(Removed {
                 pass: Pass {
-                    user: person,
+                    user: person.into(),
                     pass: pass.to_string(),
                     until: clock::stamp(until),
                 },

@@ -16,8 +16,10 @@ use castor_replication::driver::Handle;
 use super::access::Actor;
 use super::sessions::{Ended, Filter, LIMIT_MAX, Pick};
 use super::{Admin, Hindrance};
-use castor_authn::{Verdict, spelling};
+use castor_authn::Verdict;
 use castor_ops::audit::Action;
+use castor_user::UserKey;
+use castor_user::name::unicode_forms;
 
 /// Time for one source of accounts to find a name.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -70,7 +72,7 @@ pub(super) fn candidates(handle: &Handle, filter: &Filter) -> Option<Vec<TicketK
         return Some(users.iter().flat_map(sessions_of).collect());
     }
     let user = filter.user.as_ref()?;
-    let found: Vec<TicketKey> = spelling::spelt(user).iter().flat_map(sessions_of).collect();
+    let found: Vec<TicketKey> = unicode_forms(user).iter().flat_map(sessions_of).collect();
     // A name can mix the forms of Unicode, as some keyboards do, and only a walk finds it in another form.
     (user.is_ascii() || !found.is_empty()).then_some(found)
 }
@@ -86,7 +88,8 @@ impl Admin {
             return Ok(filter);
         };
         let config = self.config.load_full();
-        let typed = config.authn.user_name(typed);
+        let typed = config.authn.parse_typed_name(typed);
+        let typed = typed.as_str();
         let exact = Filter {
             user: Some(typed.to_owned()),
             limit: Some(1),
@@ -133,7 +136,7 @@ impl Admin {
         for source in &self.people {
             let found = tokio::time::timeout(PATIENCE, source.admit(typed)).await;
             if let Ok(Verdict::Accepted(person, _)) = found {
-                return Some(person.id);
+                return Some(person.name.into());
             }
         }
         None
@@ -142,12 +145,15 @@ impl Admin {
     /// The only person with a session whose name differs in nothing but spelling and case.
     async fn signed_in_as(&self, typed: &str) -> Result<Option<String>, Hindrance> {
         let alike = Filter {
-            folded: Some(spelling::folded(typed)),
+            folded: Some(UserKey::of(typed)),
             limit: Some(LIMIT_MAX),
             ..Filter::default()
         };
         let found = self.find_sessions(&alike, Pick::Any).await?;
-        let people = found.sessions.into_iter().map(|one| one.tgt.principal.id);
+        let people = found
+            .sessions
+            .into_iter()
+            .map(|one| one.tgt.principal.name.into());
         let mut people: BTreeSet<String> = people.collect();
         Ok(people.pop_first().filter(|_| people.is_empty()))
     }

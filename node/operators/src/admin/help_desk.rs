@@ -16,16 +16,18 @@ use super::documents::refused;
 use super::sessions::{Filter, LIMIT_MAX, Pick};
 use castor_api::factors::{Lent as Answer, Pass, PassEnded, Waits};
 use castor_api::status::BriefStatus;
-use castor_authn::Admission;
-use castor_authn::spelling::folded;
+use castor_authn::conflicts::Namesake;
+use castor_authn::{Admission, Rejection};
 use castor_cluster::documents::ChangeRefusal;
 use castor_config::Operator;
 use castor_ops::audit::Action;
 use castor_services::roles::Roles;
 use castor_services::rules::Truth;
+use castor_sso::factors::Record;
 use castor_sso::factors::day_pass::Lent;
 use castor_sso::gate::to_principal;
 use castor_sso::mail::{Notice, What};
+use castor_user::{TypedName, UserKey, UserName};
 use castor_util::clock;
 
 /// Who gets a pass.
@@ -52,6 +54,11 @@ pub(crate) enum NotHelped {
         "Castor cannot find out now whether {0} is an administrator: try again later, or ask an administrator"
     )]
     Unclear(String),
+    /// The name is that of another account than the one that has the factors.
+    #[error(
+        "the second factors under this name belong to {0}, which may be another account: give that exact name, or rename one of the users"
+    )]
+    Namesake(String),
     /// The change is not possible.
     #[error(transparent)]
     Refused(#[from] ChangeRefusal),
@@ -75,33 +82,80 @@ const PAUSE: Duration = Duration::from_secs(5);
 const LOOKS: usize = 12;
 
 impl Admin {
-    /// Whether somebody may remove the factors of a person, or stand in for them.
+    /// Returns the user whose factors an operator means, if the operator may reset or bypass them.
     ///
     /// *Security*: who has the role of the help desk could otherwise take over the account of an administrator.
     ///
     /// # Errors
     /// [`NotHelped`] says why not.
-    pub(super) async fn may_help(&self, helper: &Helper, user: &str) -> Result<(), NotHelped> {
-        if !helper.is_help_desk {
-            return Ok(());
+    pub(super) async fn authorize_help(
+        &self,
+        helper: &Helper,
+        typed: &TypedName,
+    ) -> Result<UserName, NotHelped> {
+        if helper.is_help_desk {
+            match self.is_operator(typed.as_str()).await {
+                _ if typed.key() == UserKey::of(&helper.actor.person) => {
+                    return Err(NotHelped::Yourself);
+                }
+                Some(false) => {}
+                Some(true) => return Err(NotHelped::Operator(typed.to_string())),
+                None => return Err(NotHelped::Unclear(typed.to_string())),
+            }
         }
-        match self.is_operator(user).await {
-            _ if folded(user) == folded(&helper.actor.person) => Err(NotHelped::Yourself),
-            Some(false) => Ok(()),
-            Some(true) => Err(NotHelped::Operator(user.to_owned())),
-            None => Err(NotHelped::Unclear(user.to_owned())),
+        self.find_factor_owner(typed).await
+    }
+
+    /// Returns the user whose factors an operator means.
+    pub(crate) async fn find_factor_owner(&self, typed: &TypedName) -> Result<UserName, NotHelped> {
+        let record = self
+            .second_factors()
+            .and_then(|factors| factors.find(typed))
+            .map_err(ChangeRefusal::from)?;
+        if self.is_namesake(typed, &record).await {
+            return Err(NotHelped::Namesake(record.person.into()));
         }
+        Ok(record.person)
+    }
+
+    /// Whether a typed name may lead to another account than that of the record which it finds.
+    async fn is_namesake(&self, typed: &TypedName, record: &Record) -> bool {
+        let Some(chain) = self
+            .chain
+            .as_ref()
+            .filter(|_| record.person.as_str() != typed.as_str())
+        else {
+            return false;
+        };
+        match chain.admit(typed.as_str()).await {
+            Admission::Yes(account) => match chain
+                .find_namesake(record.person.as_str(), &account.principal.name)
+                .await
+            {
+                Namesake::SameAccount => return false,
+                Namesake::OtherAccount | Namesake::Unavailable => return true,
+                Namesake::NotFound => {}
+            },
+            Admission::No(Rejection::UnknownUser) => {}
+            Admission::No(_) | Admission::NotNow => return true,
+        }
+        // Only a session shows that a source which cannot be searched has the name.
+        record.is_self_enrolled && !self.handle.store().sessions_of(typed.as_str()).is_empty()
     }
 
     /// Whether a person is among `console.admins` or `console.viewers`; `None` if Castor cannot tell.
     pub(super) async fn is_operator(&self, user: &str) -> Option<bool> {
         let config = self.config.load_full();
         let operators = || config.console.admins.iter().chain(&config.console.viewers);
-        let record = self.second_factors().ok()?.of(user).ok()?;
+        let record = self
+            .second_factors()
+            .ok()?
+            .find(&TypedName::new(user))
+            .ok()?;
         let has_name = |name: &str| {
-            [user, &record.person]
+            [user, record.person.as_str()]
                 .iter()
-                .any(|one| folded(one) == folded(name))
+                .any(|one| UserKey::of(one) == UserKey::of(name))
         };
         if operators().any(|one| matches!(one, Operator::Named(name) if has_name(name))) {
             return Some(true);
@@ -130,7 +184,7 @@ impl Admin {
    return Some(true);
  }
         let filter = Filter {
-            user: Some(record.person.clone()),
+            user: Some(record.person.to_string()),
             limit: Some(SESSIONS),
             ..Filter::default()
         };
@@ -140,7 +194,7 @@ impl Admin {
             .iter()
             .map(|session| Roles::of(&session.tgt.principal, &config).exceeds_help_desk())
             .max();
-        let is_operator = match self.chain.as_ref()?.admit(&record.person).await {
+        let is_operator = match self.chain.as_ref()?.admit(record.person.as_str()).await {
             _ if in_sessions == Some(Truth::True) => Truth::True,
             Admission::Yes(account) => {
                 Roles::of(&to_principal(*account), &config).exceeds_help_desk()
@@ -154,15 +208,15 @@ impl Admin {
     }
 
     /// Gives somebody a pass for a day. Goes on to the end after the client has disconnected.
-    pub(crate) async fn lend(&self, helper: &Helper, user: &str) -> Result<Lent, NotHelped> {
-        self.may_help(helper, user).await?;
-        let (admin, actor, user) = (self.clone(), helper.actor.clone(), user.to_owned());
+    pub(crate) async fn lend(&self, helper: &Helper, user: &TypedName) -> Result<Lent, NotHelped> {
+        let user = self.authorize_help(helper, user).await?;
+        let (admin, actor) = (self.clone(), helper.actor.clone());
         let lending = tokio::spawn(async move { admin.lend_now(&actor, &user).await });
         let failed = |error: tokio::task::JoinError| ChangeRefusal::Wrong(error.to_string());
         Ok(lending.await.map_err(failed)??)
     }
 
-    async fn lend_now(&self, actor: &Actor, user: &str) -> Result<Lent, ChangeRefusal> {
+    async fn lend_now(&self, actor: &Actor, user: &UserName) -> Result<Lent, ChangeRefusal> {
         let factors = self.second_factors().map_err(|_| ChangeRefusal::NotReady)?;
         // Like a reset, it opens an account without the factor.
         let needs_two = self.config.load().factors.reset_needs_two;
@@ -200,10 +254,10 @@ impl Admin {
     pub(crate) async fn end_day_pass(
         &self,
         helper: &Helper,
-        user: &str,
+        user: &TypedName,
     ) -> Result<PassEnded, NotHelped> {
-        self.may_help(helper, user).await?;
-        let (admin, actor, user) = (self.clone(), helper.actor.clone(), user.to_owned());
+        let user = self.authorize_help(helper, user).await?;
+        let (admin, actor) = (self.clone(), helper.actor.clone());
         let ending = tokio::spawn(async move { admin.end_day_pass_now(&actor, &user).await });
         let failed = |error: tokio::task::JoinError| ChangeRefusal::Wrong(error.to_string());
         Ok(ending.await.map_err(failed)??)
@@ -212,16 +266,16 @@ impl Admin {
     async fn end_day_pass_now(
         &self,
         actor: &Actor,
-        user: &str,
+        user: &UserName,
     ) -> Result<PassEnded, ChangeRefusal> {
         let factors = self.second_factors().map_err(|_| ChangeRefusal::NotReady)?;
         let was_there = factors.end_day_pass(user, &actor.person).await?;
         if was_there {
-            self.record(actor, Action::DayPassEnded, user.to_owned());
+            self.record(actor, Action::DayPassEnded, user.to_string());
         }
         // Also without a pass: the last attempt may have ended no session.
         let filter = Filter {
-            user: Some(factors.of(user)?.person),
+            user: Some(factors.of(user)?.person.into()),
             by_day_pass: true,
             limit: Some(LIMIT_MAX),
             ..Filter::default()
@@ -264,7 +318,7 @@ pub(super) async fn pass(
     Extension(helper): Extension<Helper>,
     Form(Borrower { user, end }): Form<Borrower>,
 ) -> Response {
-    let user = user.trim();
+    let user = &TypedName::new(&user);
     if user.is_empty() {
         return refusal(
             StatusCode::BAD_REQUEST,
@@ -305,7 +359,7 @@ pub(super) async fn pass(
         }) => Json(Answer {
             given: Some(true),
             pass: Some(Pass {
-                user: person,
+                user: person.into(),
                 pass: pass.to_string(),
                 until: clock::stamp(until),
             }),

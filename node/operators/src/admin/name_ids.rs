@@ -11,10 +11,11 @@ use super::access::Actor;
 use super::api::refusal;
 use super::documents::refused;
 use castor_api::saml::Imported;
-use castor_authn::spelling::{composed, folded};
 use castor_cluster::documents::name_ids::{KnownName, Wish};
 use castor_cluster::documents::{ChangeRefusal, Documents};
 use castor_ops::audit::Action;
+use castor_user::UserKey;
+use castor_user::name::to_nfc;
 
 /// Most bytes of names in one request.
 pub(super) const BYTES_MAX: usize = 16 << 20;
@@ -65,8 +66,8 @@ impl Admin {
             trial,
         } = wanted;
         for known in &mut names {
-            let written = composed(&known.person).into_owned();
-            known.person = folded(&written);
+            let written = to_nfc(&known.person).into_owned();
+            known.person = UserKey::of(&written).into();
             known.written = (written != known.person).then_some(written);
         }
         let wish = if remove { Wish::Remove } else { Wish::Take };

@@ -13,12 +13,12 @@ use super::api::refusal;
 use super::documents::refused;
 use super::{Admin, Hindrance, consents};
 use castor_api::factors::{Cleaned, Moved, Owned, Owner, Owners, Rebound};
-use castor_authn::spelling::folded;
 use castor_authn::{Rejection, Verdict};
 use castor_cluster::documents::ChangeRefusal;
 use castor_ops::audit::Action;
 use castor_sso::consents::Consents;
 use castor_sso::factors::{Factors, NotMoved, Record, source_of};
+use castor_user::{TypedName, UserKey, UserName};
 use castor_web::routing::{get, post};
 
 /// Most people in one answer: each takes a question to every directory.
@@ -80,7 +80,8 @@ impl Admin {
 
     /// Who has the name of a record, and their id.
     async fn owner_of(&self, record: &Record) -> Result<(Owner, Option<String>), Silent> {
-        self.owner_of_name((&record.person, &record.owner)).await
+        self.owner_of_name((record.person.as_str(), &record.owner))
+            .await
     }
 
     /// Who has the name of a person whose id was `owner`, and their id.
@@ -96,7 +97,7 @@ impl Admin {
             }
             match source.admit(person).await {
                 Verdict::Accepted(one, known)
-                    if found.is_none() && folded(&one.id) == folded(person) =>
+                    if found.is_none() && one.name.key() == UserKey::of(person) =>
                 {
                     found = Some(known.identity.id().map(str::to_owned));
                 }
@@ -110,9 +111,9 @@ impl Admin {
                 // Such as somebody whom the filter leaves out for a while.
                 return Ok((Owner::Same, None));
             }
-            now = now.or(trace.now_called);
+            now = now.or(trace.now_called.map(String::from));
         }
-        let is_elsewhere = |now: &String| folded(now) != folded(person);
+        let is_elsewhere = |now: &String| UserKey::of(now) != UserKey::of(person);
         let is_same = match &found {
             None => false,
             Some(id) => owner.is_empty() || id.as_ref().is_none_or(|id| id == owner),
@@ -137,7 +138,7 @@ impl Admin {
     pub(super) async fn keep_for_renamed(
         &self,
         factors: &Factors,
-        (user, seen): (&str, Option<&str>),
+        (user, seen): (&UserName, Option<&str>),
         by: &str,
     ) -> Result<Option<String>, ChangeRefusal> {
         let same = seen.map(str::to_owned);
@@ -151,6 +152,7 @@ impl Admin {
         let Ok((Owner::Renamed(now), Some(_))) = self.owner_of(&record).await else {
             return Ok(same);
         };
+        let now = UserName::from_stored(now);
         let moved = factors.relocate((&record.person, &now), &record.owner, by);
         if let Err(error) = moved.await? {
             tracing::warn!(%error, "the second factors of a renamed user are lost");
@@ -165,13 +167,13 @@ impl Admin {
         let refuse = |code, says| Err(Box::new(refusal(code, says)));
         for source in &self.people {
             match source.admit(name).await {
-                Verdict::Accepted(person, known) if person.id == name => {
+                Verdict::Accepted(person, known) if person.name.as_str() == name => {
                     return Ok(known.identity.id().unwrap_or_default().to_owned());
                 }
                 Verdict::Accepted(person, _) => {
                     let says = format!(
                         "{name}: this user's name in sessions is {}; use that name",
-                        person.id
+                        person.name
                     );
                     return refuse(StatusCode::BAD_REQUEST, says);
                 }
@@ -234,7 +236,7 @@ impl Admin {
             .map_err(|_| Box::new(refused(&ChangeRefusal::NotReady)))?;
         let mut meant = Vec::new();
         for user in users {
-            let record = factors.of(user);
+            let record = factors.find(&TypedName::new(user));
             let record = record.map_err(|error| Box::new(refused(&error.into())))?;
             let owner = self.owner_of(&record).await;
             let (owner, id) = owner.map_err(|silent| Box::new(unavailable(&silent)))?;
@@ -268,7 +270,7 @@ pub(super) async fn list(
         Ok(Err(error)) => return Hindrance::from(error).answer(),
         Err(hindrance) => return hindrance.answer(),
     };
-    records.retain(|record| record.person > part.after);
+    records.retain(|record| record.person.as_str() > part.after.as_str());
     let is_last = records.len() <= PEOPLE_MAX;
     records.truncate(PEOPLE_MAX);
     let (mut people, mut sources) = (Vec::new(), BTreeMap::<String, usize>::new());
@@ -279,7 +281,7 @@ pub(super) async fn list(
             Ok((Owner::Same, _)) => {}
             Ok((owner, _)) => {
                 people.push(Owned {
-                    user: record.person.clone(),
+                    user: record.person.to_string(),
                     owner,
                     source: source.to_owned(),
                 });
@@ -292,7 +294,7 @@ pub(super) async fn list(
         people,
         looked_at: records.len(),
         sources,
-        next: last.map(|record| record.person.clone()),
+        next: last.map(|record| record.person.to_string()),
     })
     .into_response()
 }
@@ -323,7 +325,7 @@ pub(super) async fn clean(
         }
         let what = format!("everything of {}, whom no source knows", record.person);
         admin.record(&actor, Action::SecondFactorRemoved, what);
-        removed.push(record.person);
+        removed.push(record.person.into());
     }
     Json(Cleaned { removed }).into_response()
 }
@@ -349,7 +351,7 @@ pub(super) async fn rebind(
         }
         let what = format!("{}: the same person with another id", record.person);
         admin.record(&actor, Action::SecondFactorsMoved, what);
-        rebound.push(record.person);
+        rebound.push(record.person.into());
     }
     Json(Rebound { rebound }).into_response()
 }
@@ -360,25 +362,30 @@ pub(super) async fn relocate(
     Extension(actor): Extension<Actor>,
     Form(Renamed { from, to, force }): Form<Renamed>,
 ) -> Response {
-    let (from, to) = (from.trim(), to.trim());
-    if from.is_empty() || to.is_empty() || folded(from) == folded(to) {
+    let (from, to) = (&TypedName::new(&from), &TypedName::new(&to));
+    if from.is_empty() || to.is_empty() || from.key() == to.key() {
         return refusal(StatusCode::BAD_REQUEST, "give the old name and the new one");
     }
     let Ok(factors) = admin.second_factors().cloned() else {
         return refused(&ChangeRefusal::NotReady);
     };
-    let id = match admin.id_of(to).await {
+    let id = match admin.id_of(to.as_str()).await {
         Ok(id) => id,
         Err(refusal) => return *refusal,
     };
-    if let Err(refusal) = admin.is_free_to_move((from, to), force).await {
+    if let Err(refusal) = admin
+        .is_free_to_move((from.as_str(), to.as_str()), force)
+        .await
+    {
         return *refusal;
     }
+    // `id_of` has confirmed the new name, if its source can be searched.
+    let [from, to] = &[from, to].map(|name| UserName::from_stored(name.as_str()));
     match factors.relocate((from, to), &id, &actor.person).await {
         Ok(Ok(())) => {
             let what = format!("from {from} to {to}");
             admin.record(&actor, Action::SecondFactorsMoved, what);
-            let (from, to) = (from.to_owned(), to.to_owned());
+            let (from, to) = (from.to_string(), to.to_string());
             Json(Moved { from, to }).into_response()
         }
         Ok(Err(NotMoved::Nothing)) => {

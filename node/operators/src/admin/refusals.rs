@@ -22,11 +22,11 @@ use super::access::{Actor, Helper};
 use super::api::refusal;
 use super::{Admin, Hindrance};
 use castor_authn::Admission;
-use castor_authn::spelling::folded;
 use castor_authn::throttle::is_mask;
 use castor_cluster::questions::Questions;
 use castor_ops::audit::{Action, Reason, RecentRefusal};
 use castor_services::connect;
+use castor_user::UserKey;
 use castor_util::clock;
 
 /// Refusals in one answer: the default, then the maximum.
@@ -165,14 +165,15 @@ impl Admin {
             return Some(true);
         }
         let config = self.config.load_full();
-        let typed = config.authn.user_name(typed);
+        let typed = config.authn.parse_typed_name(typed);
+        let typed = typed.as_str();
         let mut person = typed.to_owned();
         // People may type another name than the one that counts, or in other letters.
-        for name in [typed, &*folded(typed)] {
+        for name in [typed, UserKey::of(typed).as_str()] {
             if let Some(chain) = &self.chain
                 && let Admission::Yes(found) = chain.admit(name).await
             {
-                person = found.principal.id;
+                person = found.principal.name.into();
                 break;
             }
         }
@@ -257,8 +258,9 @@ impl Admin {
         let person = query.user.as_ref();
         let config = self.config.load();
         let person = person.map(|user| {
-            let meant = config.authn.user_name(user);
-            let names = (folded(meant), self.throttle.masks(user));
+            let meant = config.authn.parse_typed_name(user);
+            let meant = meant.as_str();
+            let names = (UserKey::of(meant), self.throttle.masks(user));
             (user, names, self.tickets_of(meant))
         });
         let refused = self.kept_for(query).into_iter();
@@ -267,7 +269,7 @@ impl Admin {
             let Some((user, (name, masks), tickets)) = &person else {
                 return Some(refusal);
             };
-            if refusal.person.as_deref().map(folded).as_ref() == Some(name) {
+            if refusal.person.as_deref().map(UserKey::of).as_ref() == Some(name) {
                 return Some(refusal);
             }
             if refusal

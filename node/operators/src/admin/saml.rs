@@ -21,15 +21,16 @@ use castor_cluster::documents::{Change, Documents, SAML_KEY, Seen};
 use castor_metadata::Unknown;
 use castor_ops::audit::Action;
 use castor_services::RegisteredService;
-use castor_services::attributes::Attributes;
 use castor_services::registry::Snapshot;
+use castor_user::User;
+use castor_user::attributes::Attributes;
 
 /// Says which SAML applications this node knows.
 pub type SamlReport = Arc<dyn Fn() -> Report + Send + Sync>;
 
 /// Says what a SAML application with this definition would be told of a person; `None` if it would get no response. Blocking.
 pub type RunSamlTrial = Arc<
-    dyn Fn(&Arc<RegisteredService>, &str, &Principal) -> Result<Option<SamlTrial>, Unknown>
+    dyn Fn(&Arc<RegisteredService>, &str, &User) -> Result<Option<SamlTrial>, Unknown>
         + Send
         + Sync,
 >;
@@ -214,7 +215,7 @@ pub(super) async fn try_visit(
         Action::AttributesShown,
         format!("{id} for {application}"),
     );
-    let person = Principal { id, attributes };
+    let person = User::decode(Principal { id, attributes });
     let trying = tokio::task::spawn_blocking(move || {
         let snapshot = admin.services.snapshot();
         admin.saml_trial(&snapshot, &application, &person)
@@ -236,7 +237,7 @@ impl Admin {
         &self,
         snapshot: &Snapshot,
         entity_id: &str,
-        person: &Principal,
+        person: &User,
     ) -> Option<SamlTrial> {
         let trial = self.saml_trial.as_ref()?;
         let mut passed_over = Vec::new();

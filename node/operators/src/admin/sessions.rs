@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use castor_proto::delta::{DestroyReason, Entry};
 use castor_proto::seal::keyring::{KeyRing, Purpose};
-use castor_proto::ticket::{Payload, Tgt, TicketBody, TicketKey, TicketKind};
+use castor_proto::ticket::{Payload, TicketBody, TicketKey, TicketKind};
 use castor_replication::driver::Handle;
 use castor_replication::engine::Destroyed;
 use serde::Deserialize;
@@ -21,12 +21,13 @@ use super::access::Actor;
 use super::find;
 use super::find::handle_of;
 use super::{Admin, Hindrance};
-use castor_authn::spelling::{self, composed};
+
 use castor_cluster::tickets::{Offline, TicketError, Tickets};
 use castor_ops::audit::{self, Action};
-use castor_services::authentication::Authentication;
 use castor_sso::gate::Revocation;
 use castor_sso::slo::{By, Reason, SessionEnd};
+use castor_user::name::is_equivalent;
+use castor_user::{SessionData, UserKey, UserName};
 
 /// Sessions in one answer: the default, then the maximum.
 const LIMIT_DEFAULT: usize = 100;
@@ -46,7 +47,10 @@ pub struct Filter {
     pub user: Option<String>,
     /// The name of the person without differences in spelling and case. Set only by the program.
     #[serde(skip)]
-    pub folded: Option<String>,
+    pub folded: Option<UserKey>,
+    /// The session must belong to exactly this user. Set only by the program.
+    #[serde(skip)]
+    pub owner: Option<UserName>,
     /// The session must belong to one of these people. Set only by the program.
     #[serde(skip)]
     pub users: Option<Arc<BTreeSet<String>>>,
@@ -76,6 +80,15 @@ pub struct Filter {
 }
 
 impl Filter {
+    /// Selects the sessions of one user, and of no other with a similar name.
+    pub(crate) fn of_user(user: &UserName) -> Self {
+        Self {
+            user: Some(user.to_string()),
+            owner: Some(user.clone()),
+            ..Self::default()
+        }
+    }
+
     /// Whether it selects every session.
     pub(crate) fn is_empty(&self) -> bool {
         self.handle.is_none()
@@ -95,7 +108,12 @@ impl Filter {
             || self.older_than.is_some_and(|age| age > 0)
             || self.without_key
             || self.by_day_pass;
-        match (self.user.as_ref().or(self.folded.as_ref()), &self.users) {
+        match (
+            self.user
+                .as_deref()
+                .or(self.folded.as_ref().map(UserKey::as_str)),
+            &self.users,
+        ) {
             _ if is_partial => Vec::new(),
             // The name is that of the session that stays.
             (Some(user), _) if self.except.is_some() => vec![Revocation::of_user(user)],
@@ -134,7 +152,7 @@ impl Filter {
 pub struct Session {
     pub(crate) entry: Entry,
     pub(crate) body: TicketBody,
-    pub(crate) tgt: Tgt,
+    pub(crate) tgt: SessionData,
 }
 
 impl Session {
@@ -143,7 +161,11 @@ impl Session {
         let Payload::Tgt(tgt) = body.payload.clone() else {
             return None;
         };
-        Some(Self { entry, body, tgt })
+        Some(Self {
+            entry,
+            body,
+            tgt: SessionData::decode(tgt),
+        })
     }
 
     fn is_live(&self, now: u64) -> bool {
@@ -152,7 +174,7 @@ impl Session {
 
     fn matches(&self, filter: &Filter, ring: &KeyRing, now: u64) -> bool {
         let same = |wanted: &Option<String>, is: &str| wanted.as_deref().is_none_or(|w| w == is);
-        let is_person = |user: &str| composed(user) == composed(&self.tgt.principal.id);
+        let is_person = |user: &str| is_equivalent(user, self.tgt.principal.name.as_str());
         let age = now.saturating_sub(self.tgt.authenticated_at) / 1000;
         let id = &self.body.id;
         let has_key = || {
@@ -162,23 +184,23 @@ impl Session {
         self.is_live(now)
             && (!filter.without_key || !has_key())
             && filter.except != Some(self.entry.key)
-            && (!filter.by_day_pass
-                || Authentication::of(&self.tgt.principal)
-                    .bypass_code_end()
-                    .is_some())
+            && (!filter.by_day_pass || self.tgt.principal.login.bypass_code_end().is_some())
             && filter.user.as_deref().is_none_or(is_person)
-            && (filter.folded.as_ref())
-                .is_none_or(|name| *name == spelling::folded(&self.tgt.principal.id))
+            && filter
+                .owner
+                .as_ref()
+                .is_none_or(|owner| *owner == self.tgt.principal.name)
+            && (filter.folded.as_ref()).is_none_or(|name| *name == self.tgt.principal.name.key())
             && filter
                 .users
                 .as_ref()
-                .is_none_or(|users| users.contains(&self.tgt.principal.id))
+                .is_none_or(|users| users.contains(self.tgt.principal.name.as_str()))
             && filter.accounts.as_ref().is_none_or(|accounts| {
                 let (user, id) = (
-                    &self.tgt.principal.id,
-                    Authentication::of(&self.tgt.principal).account_id(),
+                    &self.tgt.principal.name,
+                    self.tgt.principal.login.account_id.id(),
                 );
-                id.is_some_and(|id| accounts.contains(&(user.clone(), id.to_owned())))
+                id.is_some_and(|id| accounts.contains(&(user.to_string(), id.to_owned())))
             })
             && same(&filter.handler, &self.tgt.handler)
             && same(&filter.address, &self.tgt.client_address)
@@ -406,7 +428,7 @@ async fn end_all(admin: &Admin, actor: &Actor, found: Found) -> Ended {
             Some(Ok((session, Ok(destroyed)))) => {
                 done.unconfirmed += usize::from(destroyed.missing > 0);
                 let id = session.body.id.masked();
-                let what = format!("{id} of {}", session.tgt.principal.id);
+                let what = format!("{id} of {}", session.tgt.principal.name);
                 admin.record(actor, Action::TicketGrantingTicketDestroyed, what);
                 let handle = handle_of(&ring, &session.entry.key);
                 let applications = tell(admin, actor, session, destroyed);

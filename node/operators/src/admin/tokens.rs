@@ -18,6 +18,7 @@ use castor_ops::audit::Action;
 use castor_services::factors::Factor;
 use castor_sso::factors::tokens::{Listed, NotGiven, NotTaken};
 use castor_sso::mail::{Notice, What};
+use castor_user::{TypedName, UserName};
 use castor_util::clock;
 
 /// Tokens of a maker.
@@ -44,7 +45,7 @@ pub(super) struct Named {
 #[derive(Clone, Debug)]
 pub(crate) enum Wish {
     /// This person gets it.
-    Give(String),
+    Give(UserName),
     /// It comes back.
     Take,
     /// It leaves the list.
@@ -66,7 +67,7 @@ impl Admin {
         actor: &Actor,
         serial: &str,
         wish: Wish,
-    ) -> Result<Result<String, NotGiven>, ChangeRefusal> {
+    ) -> Result<Result<UserName, NotGiven>, ChangeRefusal> {
         let (admin, actor, serial) = (self.clone(), actor.clone(), serial.trim().to_owned());
         let changing =
             tokio::spawn(async move { admin.change_token_now(&actor, &serial, wish).await });
@@ -79,7 +80,7 @@ impl Admin {
         actor: &Actor,
         serial: &str,
         wish: Wish,
-    ) -> Result<Result<String, NotGiven>, ChangeRefusal> {
+    ) -> Result<Result<UserName, NotGiven>, ChangeRefusal> {
         let factors = self.second_factors().map_err(|_| ChangeRefusal::NotReady)?;
         let by = actor.person.as_str();
         let (done, action, what) = match wish {
@@ -95,7 +96,7 @@ impl Admin {
             ),
             Wish::Remove => {
                 let removed = factors.forget_token(serial, by).await?;
-                let removed = removed.map(|()| String::new());
+                let removed = removed.map(|()| UserName::default());
                 (removed, Action::TokensChanged, None)
             }
         };
@@ -194,11 +195,11 @@ async fn change(admin: &Admin, actor: &Actor, serial: &str, wish: Wish) -> Respo
     answer(serial, admin.change_token(actor, serial, wish).await)
 }
 
-fn answer(serial: &str, done: Result<Result<String, NotGiven>, ChangeRefusal>) -> Response {
+fn answer(serial: &str, done: Result<Result<UserName, NotGiven>, ChangeRefusal>) -> Response {
     match done {
         Ok(Ok(user)) => Json(Changed {
             serial: serial.trim().to_owned(),
-            user,
+            user: user.into(),
             needs_pass: None,
         })
         .into_response(),
@@ -218,14 +219,14 @@ pub(super) async fn give(
         force,
     }): Form<Named>,
 ) -> Response {
-    let user = user.unwrap_or_default().trim().to_owned();
+    let user = TypedName::new(&user.unwrap_or_default());
     if user.is_empty() {
         return refusal(
             StatusCode::BAD_REQUEST,
             "specify the user who gets the token",
         );
     }
-    let doubt = admin.doubt(&user).await;
+    let doubt = admin.doubt(user.as_str()).await;
     // Somebody without a factor is whom tokens are for.
     let doubt = doubt.filter(|doubt| !force && *doubt != Doubt::NoFactor);
     if let Some(doubt) = doubt {
@@ -233,7 +234,10 @@ pub(super) async fn give(
             format!("{user}: {doubt}. Check the spelling. If it is correct, repeat with --force");
         return refusal(StatusCode::NOT_FOUND, says);
     }
-    change(&admin, &actor, &serial, Wish::Give(user)).await
+    match admin.find_factor_owner(&user).await {
+        Ok(user) => change(&admin, &actor, &serial, Wish::Give(user)).await,
+        Err(error) => refused(&error.into()),
+    }
 }
 
 /// `POST /admin/v1/factors/tokens/take`
@@ -250,7 +254,7 @@ pub(super) async fn take_away(
     let needs_pass = record.is_ok_and(|one| one.lacks_pass(admin.handle.date_now()));
     Json(Changed {
         serial: serial.trim().to_owned(),
-        user: person,
+        user: person.into(),
         needs_pass: Some(needs_pass),
     })
     .into_response()

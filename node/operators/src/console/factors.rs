@@ -7,12 +7,12 @@ use minijinja::{Value, context};
 use super::{Console, Page, SignedInRequest};
 use crate::admin::{Helper, NotHelped, ResetDone, TokenWish};
 use castor_api::factors::Doubt;
-use castor_authn::spelling::folded;
 use castor_cluster::documents::ChangeRefusal;
 use castor_services::factors::Factor;
 use castor_sso::factors::day_pass::Lent;
 use castor_sso::factors::tokens::NotGiven;
 use castor_sso::factors::{Record, kinds};
+use castor_user::{TypedName, UserKey};
 use castor_web::paths::ACCOUNT;
 use castor_web::routing::{get, post};
 use castor_web::{client_ip, form};
@@ -133,7 +133,7 @@ pub(super) fn row(request: &SignedInRequest, record: &Record) -> Value {
             context! { name => one.name, since => one.since, kind }
         })
     });
-    let own = request.session.tgt.principal.id.as_str();
+    let own = request.session.tgt.principal.name.as_str();
     let known = request.site.sso.factors.as_ref();
     let day_pass = known.and_then(|known| known.day_pass(record));
     let day_pass = day_pass.map(|pass| context! { until => pass.until, uses => pass.uses });
@@ -148,9 +148,9 @@ pub(super) fn row(request: &SignedInRequest, record: &Record) -> Value {
         day_pass,
         pass_until => record.pass.as_ref().map(|pass| pass.until),
         lacks_pass => record.lacks_pass(now),
-        is_own => folded(&record.person) == folded(own),
+        is_own => record.person.key() == UserKey::of(own),
         wanted_by => wish.map(|wish| wish.by.as_str()),
-        is_wanted_by_me => wish.is_some_and(|wish| folded(&wish.by) == folded(own)),
+        is_wanted_by_me => wish.is_some_and(|wish| UserKey::of(&wish.by) == UserKey::of(own)),
     }
 }
 
@@ -165,11 +165,11 @@ impl SignedInRequest {
 
     /// The person in a form. The refusal is the answer if that is nobody, or the operator: whoever sits at their browser could
     /// otherwise take over the account.
-    fn whom(&self) -> Result<(&str, String), Box<Response>> {
+    fn whom(&self) -> Result<(TypedName, String), Box<Response>> {
         let user = self.form.one("user").ok().flatten().unwrap_or_default();
-        let user = user.trim();
-        let back = format!("{PATH}?user={}", form::encode(user));
-        match user.is_empty() || folded(user) == folded(&self.session.tgt.principal.id) {
+        let user = TypedName::new(user);
+        let back = format!("{PATH}?user={}", form::encode(user.as_str()));
+        match user.is_empty() || user.key() == self.session.tgt.principal.name.key() {
             true => Err(Box::new(self.refused(&back, "factors_own", &[]))),
             false => Ok((user, back)),
         }
@@ -181,6 +181,7 @@ impl SignedInRequest {
             NotHelped::Yourself => ("factors_own", None),
             NotHelped::Operator(name) => ("factors_operator", Some(name)),
             NotHelped::Unclear(name) => ("factors_unclear", Some(name)),
+            NotHelped::Namesake(name) => ("factors_namesake", Some(name)),
             NotHelped::Refused(error) => return self.not_changed(back, error),
         };
         let name = name.map(|name| ("name", name.clone()));
@@ -208,7 +209,7 @@ impl SignedInRequest {
 
 /// `POST /console/factors/reset`: removes the factors of `user`. The answer shows the pass, and nothing else ever does.
 async fn reset(request: SignedInRequest) -> Response {
-    let (user, back) = match request.whom() {
+    let (ref user, back) = match request.whom() {
         Ok(whom) => whom,
         Err(refusal) => return *refusal,
     };
@@ -216,12 +217,12 @@ async fn reset(request: SignedInRequest) -> Response {
     // A page that is loaded again must not take away what the person has set up since.
     let seen = request.form.one("seen").ok().flatten();
     let admin = &request.site.admin;
-    if matches!(admin.doubt(user).await, Some(Doubt::Nobody)) {
+    if matches!(admin.doubt(user.as_str()).await, Some(Doubt::Nobody)) {
         return request.refused(&back, "factors_nobody", &[]);
     }
     match admin.reset_factors(&request.helper(), user, seen).await {
-        Ok(ResetDone::Changed) => request.refused(&back, "factors_changed", &name(user)),
-        Ok(ResetDone::Waits(_)) => request.done(&back, "factors_waits", &name(user)),
+        Ok(ResetDone::Changed) => request.refused(&back, "factors_changed", &name(user.as_str())),
+        Ok(ResetDone::Waits(_)) => request.done(&back, "factors_waits", &name(user.as_str())),
         Ok(ResetDone::Done {
             person,
             pass,
@@ -230,7 +231,7 @@ async fn reset(request: SignedInRequest) -> Response {
             ..
         }) => request.page(
             "factors_reset.html",
-            context! { user => person, pass => &*pass, until, partly, account => request.account_address() },
+            context! { user => person.as_str(), pass => &*pass, until, partly, account => request.account_address() },
         ),
         Err(error) => request.not_helped(&back, &error),
     }
@@ -238,11 +239,11 @@ async fn reset(request: SignedInRequest) -> Response {
 
 /// `POST /console/factors/pass`: gives `user` a pass for a day, or ends it with `end`.
 async fn lend(request: SignedInRequest) -> Response {
-    let (user, back) = match request.whom() {
+    let (ref user, back) = match request.whom() {
         Ok(whom) => whom,
         Err(refusal) => return *refusal,
     };
-    let (admin, name) = (&request.site.admin, [("name", user.to_owned())]);
+    let (admin, name) = (&request.site.admin, [("name", user.to_string())]);
     if request.form.has("end") {
         return match admin.end_day_pass(&request.helper(), user).await {
             Ok(ended) if ended.sessions_left => {
@@ -260,7 +261,7 @@ async fn lend(request: SignedInRequest) -> Response {
             ..
         }) => request.page(
             "factors_pass.html",
-            context! { user => person, pass => &*pass, until },
+            context! { user => person.as_str(), pass => &*pass, until },
         ),
         Ok(Lent::Waits { .. }) => request.done(&back, "factors_waits", &name),
         Ok(Lent::NoFactor) => request.refused(&back, "factors_pass_nothing", &name),
@@ -270,12 +271,12 @@ async fn lend(request: SignedInRequest) -> Response {
 
 /// `POST /console/factors/token`: gives `user` the token with the number `serial`.
 async fn give_token(request: SignedInRequest) -> Response {
-    let (user, back) = match request.whom() {
+    let (ref user, back) = match request.whom() {
         Ok(whom) => whom,
         Err(refusal) => return *refusal,
     };
     let admin = &request.site.admin;
-    if matches!(admin.doubt(user).await, Some(Doubt::Nobody)) {
+    if matches!(admin.doubt(user.as_str()).await, Some(Doubt::Nobody)) {
         return request.refused(&back, "factors_nobody", &[]);
     }
     let serial = request
@@ -284,18 +285,24 @@ async fn give_token(request: SignedInRequest) -> Response {
         .ok()
         .flatten()
         .unwrap_or_default();
-    let (actor, wish) = (request.actor(), TokenWish::Give(user.to_owned()));
+    let owner = match admin.find_factor_owner(user).await {
+        Ok(owner) => owner,
+        Err(error) => return request.not_helped(&back, &error),
+    };
+    let (actor, wish) = (request.actor(), TokenWish::Give(owner));
     let why = match admin.change_token(&actor, serial, wish).await {
-        Ok(Ok(person)) => return request.done(&back, "factors_token_given", &[("name", person)]),
+        Ok(Ok(person)) => {
+            return request.done(&back, "factors_token_given", &[("name", person.into())]);
+        }
         Ok(Err(why)) => why,
         Err(error) => return request.not_changed(&back, &error),
     };
     let (key, name) = match why {
         NotGiven::Unknown(serial) => ("factors_token_unknown", serial),
         NotGiven::Taken(person) | NotGiven::Needed { person, .. } => {
-            ("factors_token_taken", person)
+            ("factors_token_taken", person.into())
         }
-        NotGiven::Full(_) => ("factors_token_full", user.to_owned()),
+        NotGiven::Full(_) => ("factors_token_full", user.to_string()),
         NotGiven::Free | NotGiven::Changed => ("factors_token_changed", String::new()),
     };
     request.refused(&back, key, &[("name", name)])

@@ -89,7 +89,7 @@ impl Console {
         let pages = PAGES.iter().map(|page| (page.templates, page.texts));
         let all: Vec<_> = pages.chain([(&[] as Templates, TEXTS)]).collect();
         let look = Arc::new(Look::new(&all)?);
-        let admin = admin.with_chain(&sso.authn);
+
         Ok(Self { sso, admin, look })
     }
 

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::response::Response;
-use castor_proto::ticket::Principal;
 use minijinja::{Value, context};
 
 use super::{Console, PAGES, SignedInRequest, USER, factors, refusals, throttled};
@@ -17,6 +16,7 @@ use castor_ops::server::Peer;
 use castor_services::roles::Roles;
 use castor_sso::sign_in::Sso;
 use castor_sso::sign_in::sites::{CONSOLE, Entry};
+use castor_user::User;
 use castor_web::pages::ErrorKind;
 
 /// For a change, the password must have been typed within this time, in milliseconds.
@@ -46,7 +46,7 @@ pub(crate) enum Changes {
 
 impl Role {
     /// The role of a person, if they have one. It is looked up for every request, so that a change counts at once.
-    pub(super) fn of(person: &Principal, config: &Config) -> Option<Self> {
+    pub(super) fn of(person: &User, config: &Config) -> Option<Self> {
         let roles = Roles::of(person, config);
         if roles.admin.is_certain() {
             return Some(Self {
@@ -137,13 +137,13 @@ impl Site for Console {
         let config = request.context.sso.config.load();
         let person = &session.tgt.principal;
         let role = Role::of(person, &config);
-        let role = role.ok_or_else(|| Box::new(request.refuse("person", &person.id)))?;
+        let role = role.ok_or_else(|| Box::new(request.refuse("person", person.name.as_str())))?;
         match page_of(place) {
             // What waits there goes on to its own place.
             pending_form::PAGE => Ok(role),
             page if role.sees(page) => Ok(role),
             "" | "/" => Err(Box::new(request.send_to(USER))),
-            _ => Err(Box::new(request.refuse("help_desk", &person.id))),
+            _ => Err(Box::new(request.refuse("help_desk", person.name.as_str()))),
         }
     }
 
@@ -154,7 +154,9 @@ impl Site for Console {
     ) -> Result<Option<Again>, Box<Response>> {
         let tgt = &change.session.tgt;
         if !role.may_change(change.place) {
-            return Err(Box::new(request.refuse("viewer", &tgt.principal.id)));
+            return Err(Box::new(
+                request.refuse("viewer", tgt.principal.name.as_str()),
+            ));
         }
         match request.age_of_proof(tgt) > PASSWORD_MS {
             true => request.prove_again(tgt),
@@ -184,6 +186,7 @@ impl Site for Console {
 mod tests {
     use super::*;
     use castor_config as config;
+    use castor_user::{Account, UserName};
 
     #[test]
     fn names_and_attributes_decide_and_more_wins() {
@@ -207,10 +210,10 @@ mod tests {
             ("joe", "des", None),
             ("memberOf=desk", "", None),
         ] {
-            let person = Principal {
-                id: name.to_owned(),
-                attributes: vec![("memberOf".to_owned(), vec![group.to_owned()])],
-            };
+            let person = User::from(Account {
+                name: UserName::from_stored(name),
+                attributes: vec![("memberOf".to_owned(), vec![group.to_owned()])].into(),
+            });
             assert_eq!(Role::of(&person, &config), role, "{name} {group}");
         }
     }

@@ -8,7 +8,6 @@ use super::{Console, Page, SignedInRequest};
 use crate::admin::{Filter, LIMIT_MAX, Pick, Session, handle_of};
 use castor_cluster::tickets::Offline;
 use castor_ops::audit::masked;
-use castor_services::authentication::Authentication;
 use castor_services::url::without_session;
 use castor_sso::sign_in::sites::SCHEME;
 use castor_web::form;
@@ -150,13 +149,13 @@ pub(super) fn row(request: &SignedInRequest, session: &Session) -> Value {
     });
     context! {
         handle => handle_of(&tickets.keyring(), &entry.key),
-        user => tgt.principal.id.as_str(),
-        user_query => form::encode(&tgt.principal.id),
+        user => tgt.principal.name.as_str(),
+        user_query => form::encode(tgt.principal.name.as_str()),
         address => tgt.client_address.as_str(),
         began => tickets.date(tgt.authenticated_at),
         used => tickets.date(entry.last_used),
         ends => tickets.date(body.hard_expiry),
-        provider => Authentication::of(&tgt.principal).provider(),
+        provider => tgt.principal.login.provider(),
         remembered => tgt.remember_me,
         offline => Offline::of(&body.fields).map(|offline| offline.application),
         is_own => entry.key == request.session.key(),

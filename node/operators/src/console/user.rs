@@ -12,8 +12,8 @@ use super::{Console, Page, SignedInRequest, USER, factors, refusals, sessions, t
 use crate::admin::{Filter, Helper, Pick, Throttled};
 use castor_api::factors::Doubt;
 use castor_api::refusals::{RefusalQuery, Refusals};
-use castor_authn::spelling::folded;
 use castor_authn::{Admission, Rejection};
+use castor_user::UserKey;
 use castor_web::routing::get;
 
 pub(super) const PAGE: Page = Page {
@@ -63,7 +63,16 @@ async fn show(request: SignedInRequest) -> Response {
     }
     // Failed logins are recorded under the name that was typed, which may be another one of the same account.
     let mut names = vec![user];
-    if folded(request.site.sso.config.load().authn.user_name(typed)) != folded(user) {
+    if request
+        .site
+        .sso
+        .config
+        .load()
+        .authn
+        .parse_typed_name(typed)
+        .key()
+        != UserKey::of(user)
+    {
         names.push(typed);
     }
     let actor = request.actor();

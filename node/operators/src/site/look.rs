@@ -182,7 +182,7 @@ impl<S: Site> SignedInRequest<S> {
         let session = self.session.key();
         let token = move |place: String| proof::token::<S>(&ring, &session, &place);
         let shell = context! {
-            person => self.session.tgt.principal.id.as_str(),
+            person => self.session.tgt.principal.name.as_str(),
             token => Value::from_function(token),
         };
         let context = self.context();

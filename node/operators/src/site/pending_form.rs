@@ -78,7 +78,7 @@ pub(crate) async fn show<S: Site>(Path(id): Path<String>, request: SignedInReque
     };
     let place = state.as_ref();
     let place = place.and_then(|state| state.subject.strip_prefix(S::ENTRY.path));
-    let is_theirs = property(PERSON) == Some(&digest(&request.session.tgt.principal.id));
+    let is_theirs = property(PERSON) == Some(&digest(request.session.tgt.principal.name.as_str()));
     let body = property(BODY).filter(|_| is_theirs && place.is_some());
     let body = body.unwrap_or_default();
     let form = Form::parse(body.as_bytes()).unwrap_or_default();

@@ -2,14 +2,14 @@
 //! service ticket. The ticket is checked within this process.
 
 use axum::response::Response;
-use castor_proto::ticket::{Tgt, TicketId};
+use castor_proto::ticket::TicketId;
 
 use super::Site;
 use super::signed_in_request::UncheckedRequest;
-use castor_services::authentication::{Authentication, authenticated_at};
 use castor_services::upstream;
 use castor_sso::gate::{self, Denial};
 use castor_sso::sign_in::request::set_cookie;
+use castor_user::SessionData;
 use castor_web::form;
 use castor_web::pages::ErrorKind;
 use castor_web::paths::LOGIN;
@@ -60,20 +60,22 @@ impl<S: Site> UncheckedRequest<'_, S> {
     }
 
     /// How many milliseconds ago somebody has proved who they are.
-    pub(crate) fn age_of_proof(&self, tgt: &Tgt) -> u64 {
+    pub(crate) fn age_of_proof(&self, tgt: &SessionData) -> u64 {
         let now = self.context.sso.replica.now();
-        now.saturating_sub(authenticated_at(tgt).unwrap_or(0))
+        now.saturating_sub(tgt.authentication_time().unwrap_or(0))
     }
 
     /// Asks somebody to prove anew who they are. The refusal says that their provider cannot be made to ask them.
-    pub(crate) fn prove_again(&self, tgt: &Tgt) -> Result<Option<Again>, Box<Response>> {
-        let name = Authentication::of(&tgt.principal)
+    pub(crate) fn prove_again(&self, tgt: &SessionData) -> Result<Option<Again>, Box<Response>> {
+        let name = tgt
+            .principal
+            .login
             .provider()
             .filter(|_| tgt.handler == upstream::HANDLER);
         let provider = name.and_then(|name| self.context.sso.upstreams.find(name));
         match provider.filter(|provider| !provider.can_force()) {
             // Without an account, the password form would be of no use.
-            Some(_) => Err(Box::new(self.refuse("old", &tgt.principal.id))),
+            Some(_) => Err(Box::new(self.refuse("old", tgt.principal.name.as_str()))),
             None => Ok(Some(Again::Password)),
         }
     }

@@ -106,10 +106,10 @@ impl<S: Site> SignedInRequest<S> {
 
     /// The person, for the audit record.
     pub(crate) fn actor(&self) -> Actor {
-        let name = &self.session.tgt.principal.id;
+        let name = &self.session.tgt.principal.name;
         Actor {
-            name: name.clone(),
-            person: name.clone(),
+            name: name.to_string(),
+            person: name.to_string(),
             client: self.client.client.address,
         }
     }
@@ -274,7 +274,7 @@ impl<S: Site> UncheckedRequest<'_, S> {
         let is_stale = pass.is_stale(self.context.sso.replica.now());
         Ok(Entered {
             pass: is_stale
-                .then(|| self.new_pass(&session.id, &session.tgt.principal.id))
+                .then(|| self.new_pass(&session.id, session.tgt.principal.name.as_str()))
                 .flatten(),
             session,
             role,

@@ -5,6 +5,7 @@ use http::HeaderValue;
 use super::*;
 use crate::RegisteredService;
 use crate::testing::{at, good, person};
+use castor_user::SourceAttributes;
 
 const DEFAULT: &str = "PDefaultRegisteredServiceAccessStrategy";
 
@@ -68,7 +69,7 @@ fn attributes() {
 fn an_undecidable_pattern_lets_nobody_in() {
     let mut principal = person();
     let hard = format!("{}xb", "a".repeat(4000));
-    principal.attributes = vec![("role".to_owned(), vec![hard])];
+    principal.attributes = SourceAttributes::from(vec![("role".to_owned(), vec![hard])]).into();
     let pattern = r"(a|a)*(a|a)*(a|aa)*\\1b";
     for list in ["requiredAttributes", "rejectedAttributes"] {
         let service = strategy(
@@ -88,7 +89,8 @@ fn letters_that_fold_only_here_let_nobody_in() {
         ("\u{212a}", "(?i)^[^k]$"),
         ("\u{17f}", "(?i:^[^s]$)"),
     ] {
-        principal.attributes = vec![("role".to_owned(), vec![value.to_owned()])];
+        principal.attributes =
+            SourceAttributes::from(vec![("role".to_owned(), vec![value.to_owned()])]).into();
         for list in ["requiredAttributes", "rejectedAttributes"] {
             for folded in [true, false] {
                 if !folded && !pattern.starts_with("(?") {

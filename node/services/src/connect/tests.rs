@@ -4,6 +4,7 @@ use super::applications::{APPLICATIONS, Application};
 use super::*;
 use crate::definition::Report;
 use castor_api::oidc::OidcAddresses;
+use castor_user::AccountId;
 
 fn made(name: &str, uris: &[&str], is_public: bool) -> RegisteredService {
     let uris: Vec<String> = uris.iter().map(|uri| (*uri).to_owned()).collect();
@@ -50,20 +51,19 @@ fn a_new_definition_is_for_exactly_its_addresses() {
 #[test]
 fn a_new_application_learns_what_it_asks_for_and_what_it_was_given() {
     use castor_oidc::claims::Names;
-    use castor_proto::ticket::Principal;
     let attributes = [
         ("mail", "c@x.edu"),
         ("memberOf", "staff"),
         ("telephoneNumber", "1"),
     ];
-    let mut person = Principal {
-        id: "casuser".to_owned(),
-        attributes: attributes
+    let mut person = crate::testing::stored_user(
+        "casuser",
+        attributes
             .map(|(name, value)| (name.to_owned(), vec![value.to_owned()]))
             .to_vec(),
-    };
+    );
     let service = made("Wiki", &["https://wiki.example.org/cb"], false);
-    crate::authentication::AuthenticationMut::of(&mut person).set_account_id("");
+    person.login.account_id = AccountId::NotSupported;
     let scopes = ["openid", "email", "phone"].map(str::to_owned);
     let told = service.tell(&person, &scopes, &Names::default()).unwrap();
     let expected = json!({ "email": "c@x.edu", "email_verified": false, "groups": ["staff"] });

@@ -28,7 +28,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::Principal;
 
 use super::access::{Access, AccessStrategy, Asking};
 use super::factor_policy::FactorPolicy;
@@ -43,6 +42,7 @@ use super::release::{AttributeRelease, Choice, Provider, Released, UsernameProvi
 use super::rules::{Condition, Truth};
 use super::saml::SamlTerms;
 use castor_config::types::SignInProtocol;
+use castor_user::User;
 use castor_util::text::look_alike;
 use reader::{Fields, Unknown};
 
@@ -415,14 +415,14 @@ impl RegisteredService {
 
     /// What this service learns about a principal; `service` is its URL without `;jsessionid`, or its entity id. `None` when the
     /// definition cannot make a user name for this principal; treat it as a refusal.
-    pub fn release(&self, principal: &Principal, service: &str) -> Option<Released> {
+    pub fn release(&self, principal: &User, service: &str) -> Option<Released> {
         let principal = &self.factors.duo.shown_to(self.id, principal);
         self.release
             .to(principal, &self.username, (service, self.key()), None)
     }
 
     /// The same for a SAML application whose metadata is known.
-    pub fn release_to(&self, principal: &Principal, provider: &Provider<'_>) -> Option<Released> {
+    pub fn release_to(&self, principal: &User, provider: &Provider<'_>) -> Option<Released> {
         let service = (&*provider.metadata.entity_id, self.key());
         self.release
             .to(principal, &self.username, service, Some(provider))
@@ -453,7 +453,7 @@ impl RegisteredService {
     }
 
     /// Whether a principal from this handler may use this service with such a request.
-    pub fn access(&self, principal: &Principal, handler: &str, asking: &Asking<'_>) -> Access {
+    pub fn access(&self, principal: &User, handler: &str, asking: &Asking<'_>) -> Access {
         if !self.is_open(asking) {
             return Access::Closed;
         }

@@ -1,18 +1,15 @@
 //! The attributes that one release policy of a chain can choose from.
 
-use crate::attributes::Attributes;
-use crate::authentication::is_hidden;
-
-type Attribute = (String, Vec<String>);
+use castor_user::attributes::{Attribute, Attributes};
 
 /// Borrows them, so that a validation copies only what it releases.
 pub(super) struct Available<'a>(Vec<&'a Attribute>);
 
 impl<'a> Available<'a> {
     /// The user's own attributes, overridden by those that earlier policies have released.
-    pub(super) fn new(own: &'a Attributes, released: &'a Attributes) -> Self {
+    pub(super) fn new(own: &'a [Attribute], released: &'a Attributes) -> Self {
         let mut all = Vec::with_capacity(own.len() + released.len());
-        all.extend(own.iter().filter(|(name, _)| !is_hidden(name)));
+        all.extend(own);
         for attribute in released {
             match all
                 .iter()

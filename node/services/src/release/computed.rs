@@ -8,13 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use castor_api::decisions::{Decision, Rule};
 use castor_config::{self as config, SubjectId};
-use castor_proto::ticket::Principal;
 
 use super::provider::Provider;
 use super::username::{Encoding, PersistentId, base32};
-use crate::attributes::{self, Attributes};
-use crate::authentication::without_hook_attributes;
 use crate::official::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID};
+use castor_user::attributes::{self, Attributes};
+use castor_user::{AttributeOrigin, User};
 
 const AFFILIATION: &str = "eduPersonAffiliation";
 /// The values that eduPerson allows. Services drop others.
@@ -39,7 +38,7 @@ type Lack = (Rule, String);
 
 /// A person at a service.
 struct Subject<'a> {
-    principal: &'a Principal,
+    principal: &'a User,
     provider: &'a Provider<'a>,
     /// Salt and source of the definition's pseudonyms.
     generator: Option<&'a PersistentId>,
@@ -47,18 +46,18 @@ struct Subject<'a> {
 
 /// The attributes of a person with those that are computed, and the reason for each that cannot be.
 pub(super) fn complete(
-    principal: &Principal,
+    principal: &User,
     provider: &Provider<'_>,
     generator: Option<&PersistentId>,
 ) -> (Attributes, Vec<Decision>) {
     // *Security*: the login hook must not give the source of an identifier.
-    let account = without_hook_attributes(principal);
+    let account = principal.without(AttributeOrigin::Hook);
     let subject = Subject {
         principal: &account,
         provider,
         generator,
     };
-    let mut all = principal.attributes.clone();
+    let mut all = principal.releasable_attributes().into_owned();
     add_values(&mut all, provider.settings);
     let one = |value: Result<String, Lack>| value.map(|value| vec![value]);
     let computed = [
@@ -135,7 +134,7 @@ impl Subject<'_> {
     /// *Security*: the user name does not replace a missing attribute, because it may be somebody else's value of it.
     fn source(&self, attribute: Option<&String>) -> Result<&str, Lack> {
         let Some(name) = attribute else {
-            return Ok(&self.principal.id);
+            return Ok(self.principal.name.as_str());
         };
         let first = attributes::get(&self.principal.attributes, name).and_then(<[String]>::first);
         let first = first.filter(|value| !value.trim().is_empty());
@@ -143,9 +142,9 @@ impl Subject<'_> {
     }
 
     fn principal_name(&self) -> Result<String, Lack> {
-        match self.principal.id.contains('@') {
-            true => Ok(self.principal.id.clone()),
-            false => self.scoped(&self.principal.id),
+        match self.principal.name.as_str().contains('@') {
+            true => Ok(self.principal.name.to_string()),
+            false => self.scoped(self.principal.name.as_str()),
         }
     }
 

@@ -3,8 +3,8 @@
 use castor_api::decisions::{Decision, Rule};
 
 use super::provider::Provider;
-use crate::attributes::Attributes;
 use crate::official::{is_same, is_scoped, plain};
+use castor_user::attributes::Attributes;
 
 /// Most attributes that are said to be held back: metadata can request a thousand.
 const HELD_BACK_MAX: usize = 40;

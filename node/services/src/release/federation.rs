@@ -7,8 +7,8 @@ use castor_api::decisions::{Decision, Rule};
 use super::Merging;
 use super::available::Available;
 use super::provider::{CATEGORY, Ground, Provider};
-use crate::attributes::Attributes;
 use crate::official::{PAIRWISE_ID, SUBJECT_ID, TARGETED_ID, is_same, plain};
+use castor_user::attributes::Attributes;
 
 /// The entity attribute with which a service asks for `subject-id` or `pairwise-id`.
 const IDENTIFIER_REQUEST: &str = "urn:oasis:names:tc:SAML:profiles:subject-id:req";

@@ -2,15 +2,15 @@
 
 use castor_api::decisions::Rule;
 use castor_config::{AttributeValue, Config, SubjectId};
-use castor_proto::ticket::Principal;
 use castor_saml::metadata::ServiceProvider;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{CATEGORY, Category, Provider, Released};
-use crate::authentication::AuthenticationMut;
 use crate::definition::{RegisteredService, Report};
-use crate::{attributes, uploaded};
+use crate::uploaded;
+use castor_user::attributes;
+use castor_user::{User, UserAttributes};
 
 const SERVICE: &str = "https://sp.example.org/shibboleth";
 const REGISTRAR: &str = "https://federation.example.org/";
@@ -24,7 +24,7 @@ struct ServiceAtHand {
     definition: Value,
     metadata: ServiceProvider,
     is_verified: bool,
-    person: Principal,
+    person: User,
     stored_name: Option<&'static str>,
     settings: castor_config::Saml,
 }
@@ -84,10 +84,7 @@ impl ServiceAtHand {
             }),
             metadata,
             is_verified: true,
-            person: Principal {
-                id: "ada".to_owned(),
-                attributes: Vec::new(),
-            },
+            person: crate::testing::stored_user("ada", Vec::new()),
             stored_name: None,
             settings,
         };
@@ -103,7 +100,9 @@ impl ServiceAtHand {
 
     fn with(mut self, name: &str, values: &str) -> Self {
         let values = values.split_whitespace().map(str::to_owned).collect();
-        attributes::set(&mut self.person.attributes, name.to_owned(), values);
+        let mut stored = self.person.encode();
+        attributes::set(&mut stored.attributes, name.to_owned(), values);
+        self.person = User::decode(stored);
         self
     }
 
@@ -268,7 +267,7 @@ fn a_service_gets_only_the_values_that_it_requests() {
 
 #[test]
 fn the_second_factor_is_no_attribute_of_a_category() {
-    let service = of("anonymous", "").with(crate::authentication::FACTOR, "mfa-gauth");
+    let service = of("anonymous", "").with("authnContextClass", "mfa-gauth");
     assert_eq!(service.names(), ANONYMOUS);
 }
 
@@ -403,11 +402,11 @@ fn only_the_student_identifier_leaves_of_all_codes() {
 #[test]
 fn the_login_hook_gives_no_identifier_and_no_source_of_one() {
     let mut visit = getting(&["subject-id", "pairwise-id", "eduPersonPrincipalName"]);
-    visit.person.attributes.clear();
+    visit.person.attributes = UserAttributes::default();
     let without_hook = visit.released();
     for name in ["employeeNumber", "subject-id", "eduPersonPrincipalName"] {
         let value = ["rector@example.edu".to_owned()];
-        AuthenticationMut::of(&mut visit.person).add_hook_attribute(name, Some(&value));
+        crate::hook_attributes::add_hook_attribute(&mut visit.person, name, Some(&value));
     }
 
     let released = visit.released();
@@ -544,7 +543,7 @@ fn other_definitions_release_nothing_that_is_computed() {
     let released = visit.released();
     assert_eq!(
         (released.attributes, released.decisions),
-        (visit.person.attributes, vec![])
+        (visit.person.attributes.to_vec(), vec![])
     );
 }
 

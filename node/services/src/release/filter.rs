@@ -1,7 +1,7 @@
 //! Filters the attribute values that an application gets.
 
-use crate::attributes::{self, Attributes};
 use crate::pattern::Pattern;
+use castor_user::attributes::{self, Attributes};
 
 /// A filter of attribute values; an attribute of which no value is left is not released.
 #[derive(Debug, Clone)]

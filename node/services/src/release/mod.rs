@@ -18,7 +18,6 @@ mod username;
 use std::borrow::Cow;
 
 use castor_api::decisions::{Decision, Rule};
-use castor_proto::ticket::Principal;
 
 use available::Available;
 pub use federation::{Category, Federation};
@@ -26,12 +25,12 @@ pub use filter::{Filter, FilterRule};
 pub use provider::{CATEGORY, Condition, Provider};
 pub use username::{Encoding, PersistentId, UsernameCase, UsernameProvider, UsernameSource};
 
-use super::attributes::{self, Attributes};
-use super::authentication::{Authentication, is_hidden, without_hook_attributes};
 use super::key::EncryptingKey;
 use super::official::{is_same, official, plain};
 use super::oidc::ScopeClaims;
 use super::pattern::Pattern;
+use castor_user::attributes::{self, Attribute, Attributes};
+use castor_user::{AttributeOrigin, User, is_internal};
 use provider::Ground;
 
 /// Names of the CAS protocol's own elements: an attribute with such a name would corrupt the answer for
@@ -94,7 +93,7 @@ pub struct ReleasePolicy {
 /// For whom, and for which application, attributes are released.
 #[derive(Clone, Copy)]
 struct Recipient<'a> {
-    principal: &'a Principal,
+    principal: &'a User,
     /// Its URL or entity id.
     service: &'a str,
     key: Option<&'a EncryptingKey>,
@@ -463,14 +462,14 @@ impl AttributeRelease {
     }
 
     /// Later policies of a chain also see what earlier ones released.
-    fn apply(&self, own: &Attributes, asked: Recipient<'_>) -> (Attributes, Vec<Decision>) {
+    fn apply(&self, own: &[Attribute], asked: Recipient<'_>) -> (Attributes, Vec<Decision>) {
         let (mut released, mut decided) = (Attributes::new(), Vec::new());
         for policy in &self.policies {
             let available = Available::new(own, &released);
             let more = policy.apply(&available, asked, &mut decided);
             self.merging.merge(&mut released, more);
         }
-        released.retain(|(name, _)| !is_hidden(name) && !self.reserved.contains(&name.as_str()));
+        released.retain(|(name, _)| !is_internal(name) && !self.reserved.contains(&name.as_str()));
         (released, decided)
     }
 
@@ -481,7 +480,7 @@ impl AttributeRelease {
         asked: Recipient<'_>,
         released: &Attributes,
     ) -> Option<String> {
-        let Cow::Owned(account) = without_hook_attributes(asked.principal) else {
+        let Cow::Owned(account) = asked.principal.without(AttributeOrigin::Hook) else {
             return username.name(asked.principal, released, asked.service, asked.key);
         };
         // *Security*: the login hook must not choose the name, not even through an attribute that a policy renames.
@@ -492,7 +491,10 @@ impl AttributeRelease {
             principal: &account,
             ..asked
         };
-        let (released, _) = self.apply(all.as_ref().unwrap_or(&account.attributes), recipient);
+        let (released, _) = self.apply(
+            &all.map_or_else(|| account.releasable_attributes(), Cow::Owned),
+            recipient,
+        );
         username.name(&account, &released, asked.service, asked.key)
     }
 
@@ -500,7 +502,7 @@ impl AttributeRelease {
     /// with the name of a protocol element are never released. `None` when there is no user name for this principal.
     pub(super) fn to(
         &self,
-        principal: &Principal,
+        principal: &User,
         username: &UsernameProvider,
         (service, key): (&str, Option<&EncryptingKey>),
         provider: Option<&Provider<'_>>,
@@ -515,9 +517,10 @@ impl AttributeRelease {
         };
         let complete = |provider| computed::complete(principal, provider, username.generator());
         let computed = asked.provider.map(complete);
-        let own = computed
-            .as_ref()
-            .map_or(&principal.attributes, |(all, _)| all);
+        let own = &match &computed {
+            Some((all, _)) => Cow::Borrowed(all.as_slice()),
+            None => principal.releasable_attributes(),
+        };
         let (mut attributes, mut decided) = self.apply(own, asked);
         let user = self.user_name(username, asked, &attributes)?;
         let names_user = |policy: &ReleasePolicy| policy.principal_id_attribute.is_some();
@@ -538,8 +541,8 @@ impl AttributeRelease {
             decisions.extend(decisions::foreign_scopes(&attributes, scopes));
         }
         if self.authentication {
-            for (name, values) in Authentication::of(principal).released() {
-                attributes::set(&mut attributes, name.clone(), values.clone());
+            for (name, values) in principal.login.to_attributes() {
+                attributes::set(&mut attributes, name, values);
             }
         }
         Some(Released {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::RegisteredService;
 use crate::testing::{good, person, read};
+use castor_user::{SourceAttributes, User, UserName};
 
 const URL: &str = "https://app.edu/x";
 
@@ -247,9 +248,9 @@ fn pseudonyms_are_those_of_shibboleth() {
     };
     let service = good(&generator("\"salt\": \"thisisasalt\""));
     let mut principal = person();
-    principal.id = "grudkin".to_owned();
+    principal.name = UserName::from_stored("grudkin");
     let url = "https://shibboleth.irbmanager.com/";
-    let user = |service: &RegisteredService, principal: &Principal, url: &str| {
+    let user = |service: &RegisteredService, principal: &User, url: &str| {
         service.release(principal, url).unwrap().user
     };
     assert_eq!(
@@ -267,8 +268,9 @@ fn pseudonyms_are_those_of_shibboleth() {
         user(&by_attribute, &principal, url),
         "jvZO/wYedArYIEIORGdHoMO4qkw="
     );
-    principal.id = "other".to_owned();
-    principal.attributes = vec![("UID".to_owned(), vec!["grudkin".to_owned()])];
+    principal.name = UserName::from_stored("other");
+    principal.attributes =
+        SourceAttributes::from(vec![("UID".to_owned(), vec!["grudkin".to_owned()])]).into();
     assert_eq!(
         user(&by_attribute, &principal, url),
         "jvZO/wYedArYIEIORGdHoMO4qkw="
@@ -314,9 +316,9 @@ fn pseudonyms_for_service_providers_are_those_of_apereo_and_shibboleth() {
             "hlfZQIwhJGjNt5k4iy/+xDJ4pS0=",
         ),
     ] {
-        let principal = Principal {
-            id: name.into(),
-            attributes: Vec::new(),
+        let principal = User {
+            name: UserName::from_stored(name),
+            ..User::default()
         };
         let persistent = PersistentId {
             salt: salt.to_owned().into(),

@@ -5,13 +5,12 @@ use std::fmt;
 use aws_lc_rs::digest;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_proto::ticket::Principal;
 use zeroize::Zeroizing;
 
-use crate::attributes::{self, Attributes};
-use crate::authentication::without_hook_attributes;
 use crate::key::EncryptingKey;
 use crate::pattern::Pattern;
+use castor_user::attributes::{self, Attributes};
+use castor_user::{AttributeOrigin, User};
 
 /// How the user name is made.
 #[derive(Debug, Clone, Default)]
@@ -85,14 +84,18 @@ pub enum UsernameCase {
 
 impl PersistentId {
     /// The pseudonym of a person at an application. `service` is its URL, or the entity id of a SAML 2 service provider.
-    pub fn of(&self, principal: &Principal, service: &str) -> String {
+    pub fn of(&self, principal: &User, service: &str) -> String {
         // *Security*: the login hook must not choose whose pseudonym a user has.
-        let account = without_hook_attributes(principal);
+        let account = principal.without(AttributeOrigin::Hook);
         let own = self
             .attribute
             .as_ref()
             .and_then(|name| first(&account.attributes, name));
-        self.of_value(own.unwrap_or(&principal.id), service, self.encoding)
+        self.of_value(
+            own.unwrap_or(principal.name.as_str()),
+            service,
+            self.encoding,
+        )
     }
 
     /// The same for the value that stands for a person.
@@ -143,10 +146,10 @@ impl UsernameProvider {
     }
 
     /// Whether it makes pseudonyms of an attribute that this person does not have.
-    pub fn lacks_source(&self, principal: &Principal) -> bool {
+    pub fn lacks_source(&self, principal: &User) -> bool {
         let attribute = self.generator().and_then(|one| one.attribute.as_ref());
         attribute.is_some_and(|name| {
-            let account = without_hook_attributes(principal);
+            let account = principal.without(AttributeOrigin::Hook);
             let value = first(&account.attributes, name).unwrap_or_default();
             value.trim().is_empty()
         })
@@ -157,16 +160,16 @@ impl UsernameProvider {
     /// told nothing.
     pub(super) fn name(
         &self,
-        principal: &Principal,
+        principal: &User,
         released: &Attributes,
         service: &str,
         key: Option<&EncryptingKey>,
     ) -> Option<String> {
         let name = match &self.source {
-            UsernameSource::Principal => principal.id.clone(),
+            UsernameSource::Principal => principal.name.to_string(),
             UsernameSource::Attribute(name) => first(released, name)
                 .or_else(|| first(&principal.attributes, name))
-                .unwrap_or(&principal.id)
+                .unwrap_or(principal.name.as_str())
                 .trim()
                 .to_owned(),
             UsernameSource::Anonymous(persistent) => persistent.of(principal, service),

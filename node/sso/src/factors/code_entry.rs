@@ -47,7 +47,7 @@ impl Factors {
         attempt: &str,
         deciders: &Deciders,
     ) -> Shown {
-        let admitted = match self.throttle.admit_code(&record.person) {
+        let admitted = match self.throttle.admit_code(record.person.as_str()) {
             Ok(admitted) => admitted,
             Err(throttled) => return Shown::Throttled(throttled.seconds),
         };

@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{WISH_MS, Wish};
 use super::{Factors, Record, Shown, kinds, place};
-use castor_authn::spelling::folded;
 use castor_cluster::documents::ChangeRefusal;
 use castor_services::factors::Factor;
+use castor_user::{UserKey, UserName};
 use castor_util::boxed;
 
 /// How long it works, in milliseconds: the longest shift, with the way home.
@@ -25,7 +25,7 @@ pub const DAY_MS: u64 = 12 * 3_600_000;
 /// The pass of a person. An older release reads this as the record of somebody without factors.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct DayPass {
-    person: String,
+    person: UserName,
     /// Its keyed hash; `None` if there is only a wish for one.
     hash: Option<CodeHash>,
     /// When it ends, in milliseconds since 1970.
@@ -51,7 +51,7 @@ pub enum Lent {
         /// When it ends, in milliseconds since 1970.
         until: u64,
         /// The person, as sessions name them.
-        person: String,
+        person: UserName,
         /// The operator who asked first, if there had to be two.
         asked_by: Option<String>,
     },
@@ -64,7 +64,7 @@ pub enum Lent {
     NoFactor,
 }
 
-fn place_of_pass(person: &str) -> Id {
+fn place_of_pass(person: &UserName) -> Id {
     let Id { kind, key } = place(person);
     Id::new(kind, format!("{key}-day"))
 }
@@ -76,7 +76,7 @@ fn things(record: &Record) -> Vec<String> {
 }
 
 impl DayPass {
-    fn of(person: &str) -> Self {
+    fn of(person: &UserName) -> Self {
         Self {
             person: person.to_owned(),
             hash: None,
@@ -109,7 +109,7 @@ impl Factors {
     #[boxed]
     pub async fn lend(
         &self,
-        person: &str,
+        person: &UserName,
         by: &str,
         needs_two: bool,
     ) -> Result<Lent, ChangeRefusal> {
@@ -118,14 +118,16 @@ impl Factors {
         if record.factors().is_empty() {
             return Ok(Lent::NoFactor);
         }
-        let (person, now) = (record.person.as_str(), self.tickets.date_now());
+        let (person, now) = (&record.person, self.tickets.date_now());
         let code = Code::new(&self.rng.bytes());
         let hash = code.hash(&self.recovery_key(person));
         let give = |pass: &mut DayPass| {
             let wanted = pass.wanted.as_ref();
             let first = wanted.filter(|wish| now < wish.since + WISH_MS);
             let first = first.map(|wish| wish.by.clone());
-            let other = first.clone().filter(|first| folded(first) != folded(by));
+            let other = first
+                .clone()
+                .filter(|first| UserKey::of(first) != UserKey::of(by));
             if needs_two && other.is_none() {
                 let asked_by = first.unwrap_or_else(|| by.to_owned());
                 pass.wanted = Some(Wish {
@@ -154,7 +156,7 @@ impl Factors {
             .await?;
         if matches!(lent, Lent::Done { .. }) {
             // Whoever forgot the phone may have tried some codes.
-            self.throttle.forgive_codes(person).await;
+            self.throttle.forgive_codes(person.as_str()).await;
         }
         Ok(lent)
     }
@@ -164,7 +166,7 @@ impl Factors {
     /// # Errors
     /// [`ChangeRefusal`]
     #[boxed]
-    pub async fn end_day_pass(&self, person: &str, by: &str) -> Result<bool, ChangeRefusal> {
+    pub async fn end_day_pass(&self, person: &UserName, by: &str) -> Result<bool, ChangeRefusal> {
         let now = self.tickets.date_now();
         let end = |pass: &mut DayPass| {
             let was_good = pass.hash.is_some() && now < pass.until;
@@ -191,15 +193,17 @@ impl Factors {
             pass.uses = pass.uses.saturating_add(1);
             Ok(pass.until)
         };
-        let (id, person) = (place_of_pass(&record.person), record.person.as_str());
+        let (id, person) = (place_of_pass(&record.person), &record.person);
         let empty = || DayPass::of(person);
-        Some(match self.revise_kept(id, person, empty, count).await {
-            Ok(Ok(until)) => Shown::DayPass { until },
-            Ok(Err(())) => Shown::Wrong,
-            Err(error) => {
-                tracing::warn!(%error, "the use of a bypass code could not be recorded");
-                Shown::NotNow
-            }
-        })
+        Some(
+            match self.revise_kept(id, person.as_str(), empty, count).await {
+                Ok(Ok(until)) => Shown::DayPass { until },
+                Ok(Err(())) => Shown::Wrong,
+                Err(error) => {
+                    tracing::warn!(%error, "the use of a bypass code could not be recorded");
+                    Shown::NotNow
+                }
+            },
+        )
     }
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::record::{RUNS_MAX, Record};
 use super::{CASTOR, Factors, place};
 use castor_cluster::documents::ChangeRefusal;
+use castor_user::UserName;
 use castor_util::boxed;
 
 /// After so many wrong codes in a row, codes are off until the person shows another factor or the help desk resets them.
@@ -23,7 +24,7 @@ const TOLD_AGAIN_MS: u64 = 3_600_000;
 
 #[derive(Serialize, Deserialize)]
 struct Guesses {
-    person: String,
+    person: UserName,
     wrong_codes: u32,
     /// When the person was told, in milliseconds since 1970.
     #[serde(default)]
@@ -31,7 +32,7 @@ struct Guesses {
 }
 
 impl Guesses {
-    fn of(person: &str) -> Self {
+    fn of(person: &UserName) -> Self {
         Self {
             person: person.to_owned(),
             wrong_codes: 0,
@@ -40,14 +41,14 @@ impl Guesses {
     }
 }
 
-fn place_of_count(person: &str) -> Id {
+fn place_of_count(person: &UserName) -> Id {
     let Id { kind, key } = place(person);
     Id::new(kind, format!("{key}-guesses"))
 }
 
 impl Factors {
     /// Counts a wrong code. Returns whether that was possible.
-    pub(super) async fn count_wrong(&self, person: &str) -> bool {
+    pub(super) async fn count_wrong(&self, person: &UserName) -> bool {
         let off = |record: &mut Record| {
             record.wrong_runs = RUNS_MAX;
             true
@@ -66,7 +67,7 @@ impl Factors {
     /// Begins to count anew, because the person has shown a factor.
     #[boxed]
     pub async fn forget_wrong(&self, record: &Record) {
-        let person = record.person.as_str();
+        let person = &record.person;
         let counted = self.read::<Guesses>(&place_of_count(person));
         let is_counted = !matches!(
             counted,
@@ -86,7 +87,7 @@ impl Factors {
     }
 
     /// Whether a node has to tell the person that somebody guesses codes. The answer is yes once in an hour, at one node.
-    pub(super) async fn is_to_warn(&self, person: &str) -> bool {
+    pub(super) async fn is_to_warn(&self, person: &UserName) -> bool {
         let now = self.tickets.date_now();
         let is_due = |guesses: &Guesses| {
             guesses.wrong_codes >= WRONG_TOLD && guesses.told.saturating_add(TOLD_AGAIN_MS) <= now
@@ -109,7 +110,7 @@ impl Factors {
 
     async fn recount(
         &self,
-        person: &str,
+        person: &UserName,
         count: impl Fn(u32) -> u32,
     ) -> Result<u32, ChangeRefusal> {
         let recount = |guesses: &mut Guesses| {

@@ -25,6 +25,7 @@ mod guesses;
 pub mod kinds;
 mod mails;
 pub mod metrics;
+mod namesakes;
 pub mod operators;
 mod owners;
 mod passkeys;
@@ -43,10 +44,10 @@ use tokio::sync::Semaphore;
 
 use crate::mail::Mail;
 use castor_authn::Throttle;
-use castor_authn::spelling::folded;
 use castor_cluster::documents::{ChangeRefusal, Documents, SECOND_FACTOR};
 use castor_cluster::tickets::Tickets;
 use castor_services::factors::Factor;
+use castor_user::UserName;
 use castor_util::boxed;
 use castor_util::clock::Rng;
 use kinds::duo::calls::HealthChecks;
@@ -121,9 +122,9 @@ impl Shown {
 const CASTOR: &str = "castor";
 
 /// Where a person's record is. The name itself stays out of the place, which is not sealed.
-fn place(person: &str) -> Id {
+fn place(person: &UserName) -> Id {
     let mut hasher = blake3::Hasher::new_derive_key("castor 2026 second factor record v1");
-    hasher.update(folded(person).as_bytes());
+    hasher.update(person.key().as_bytes());
     Id::new(SECOND_FACTOR, hasher.finalize().to_hex().as_str())
 }
 
@@ -183,13 +184,13 @@ impl Factors {
     ///
     /// # Errors
     /// [`Unreadable`]: the person may have factors, so do not let them in without.
-    pub fn of(&self, person: &str) -> Result<Record, Unreadable> {
+    pub fn of(&self, person: &UserName) -> Result<Record, Unreadable> {
         let (record, _) = self.read(&place(person))?;
         Ok(record.unwrap_or_else(|| Record::of(person)))
     }
 
     /// Whether a person needs more than the password to change their factors. So it is if nothing can be said about them.
-    pub fn guard(&self, person: &str) -> bool {
+    pub fn guard(&self, person: &UserName) -> bool {
         self.of(person).map_or(true, |record| record.is_guarded())
     }
 
@@ -200,7 +201,7 @@ impl Factors {
     /// [`ChangeRefusal`]
     pub async fn change(
         &self,
-        person: &str,
+        person: &UserName,
         by: &str,
         change: impl Fn(&mut Record) -> bool,
     ) -> Result<bool, ChangeRefusal> {
@@ -218,12 +219,13 @@ impl Factors {
     /// [`ChangeRefusal`]
     pub async fn revise<T, E>(
         &self,
-        person: &str,
+        person: &UserName,
         by: &str,
         revise: impl Fn(&mut Record) -> Result<T, E>,
     ) -> Result<Result<T, E>, ChangeRefusal> {
         let named = |record: &mut Record| {
-            if by == person {
+            let is_by_user = by == person.as_str();
+            if is_by_user {
                 // An operator may have spelt the name in another way, and sessions are found by it.
                 person.clone_into(&mut record.person);
             }
@@ -231,7 +233,9 @@ impl Factors {
                 |record: &Record| Factor::OWN.map(|one| kinds::of(one).things(record).len());
             let before = number(record);
             let done = revise(record)?;
-            Ok((done, before, number(record)))
+            let after = number(record);
+            record.is_self_enrolled |= is_by_user && after > before;
+            Ok((done, before, after))
         };
         let empty = || Record::of(person);
         let revised = self.revise_kept(place(person), by, empty, named).await?;
@@ -246,7 +250,7 @@ impl Factors {
 
     /// Forgets the remembered browsers of somebody who has a new password: the old one may have been stolen.
     #[boxed]
-    pub async fn forget_browsers(&self, person: &str) {
+    pub async fn forget_browsers(&self, person: &UserName) {
         let forget = |record: &mut Record| !std::mem::take(&mut record.browsers).is_empty();
         let has_none = |record: Record| record.browsers.is_empty();
         if !self.of(person).is_ok_and(has_none)

@@ -7,8 +7,8 @@ use serde::Deserialize;
 use super::kinds::{code::KnownApp, key::KnownKey};
 use super::record::{PASS_MS, Pass, Wish};
 use super::{Factors, Record, Unreadable, place};
-use castor_authn::spelling::folded;
 use castor_cluster::documents::{Change, ChangeRefusal, SECOND_FACTOR, Seen};
+use castor_user::{UserKey, UserName};
 use castor_util::boxed;
 
 /// What became of a reset.
@@ -21,7 +21,7 @@ pub enum Reset {
         /// Until when it is good, in milliseconds since 1970.
         until: u64,
         /// The person, as sessions name them.
-        person: String,
+        person: UserName,
         /// The operator who asked first, if there had to be two.
         asked_by: Option<String>,
     },
@@ -39,7 +39,7 @@ pub enum Reset {
 #[serde(deny_unknown_fields)]
 pub struct Newcomer {
     /// The name, as sessions will have it.
-    pub user: String,
+    pub user: UserName,
     /// Their apps.
     pub apps: Vec<KnownApp>,
     /// Their security keys.
@@ -104,7 +104,7 @@ impl Factors {
     #[boxed]
     pub async fn reset(
         &self,
-        person: &str,
+        person: &UserName,
         by: &str,
         (needs_two, seen): (bool, Option<&str>),
     ) -> Result<Reset, ChangeRefusal> {
@@ -119,7 +119,9 @@ impl Factors {
                 return Ok(Reset::Changed);
             }
             let first = record.open_wish(now).map(|wish| wish.by.clone());
-            let other = first.clone().filter(|first| folded(first) != folded(by));
+            let other = first
+                .clone()
+                .filter(|first| UserKey::of(first) != UserKey::of(by));
             if needs_two && other.is_none() {
                 let asked_by = first.unwrap_or_else(|| by.to_owned());
                 record.wish = Some(Wish {
@@ -138,7 +140,7 @@ impl Factors {
         };
         let Ok(done) = self.revise(person, by, reset).await?;
         if let Reset::Done { person, .. } = &done {
-            self.throttle.forgive_codes(person).await;
+            self.throttle.forgive_codes(person.as_str()).await;
             self.forget_wrong(&Record::of(person)).await;
         }
         Ok(done)
@@ -167,7 +169,7 @@ impl Factors {
         for newcomer in people {
             let (_, stamp) = self.read::<Record>(&place(&newcomer.user))?;
             if stamp.is_some() {
-                left_out.known.push(newcomer.user);
+                left_out.known.push(newcomer.user.into());
                 continue;
             }
             let record = match self.brought_along(&newcomer) {

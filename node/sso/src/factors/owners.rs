@@ -24,10 +24,11 @@ use castor_documents::{Id, Version};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::namesakes::check_namesake;
 use super::{CASTOR, Factors, Record, Unreadable, place};
-use castor_authn::spelling::folded;
-use castor_authn::{Chain, Identity};
+use castor_authn::Chain;
 use castor_cluster::documents::{ChangeRefusal, SECOND_FACTOR};
+use castor_user::{AccountId, UserName};
 use castor_util::boxed;
 use castor_util::clock;
 
@@ -72,7 +73,7 @@ pub enum NotMoved {
 /// Under which name a person's record is. A release that does not know this document reads it as a record without factors.
 #[derive(Clone, Serialize, Deserialize)]
 struct Whereabouts {
-    person: String,
+    person: UserName,
 }
 
 /// The sources that have new ids for everybody, and when that was found out.
@@ -108,15 +109,26 @@ impl Factors {
     /// Whether the factors under the name `person` are those of the person whom a source has just identified. If theirs are under
     /// an earlier name, they move here.
     #[boxed]
-    pub async fn whose(&self, people: &Chain, person: &str, known: (&str, &Identity)) -> Whose {
+    pub async fn whose(
+        &self,
+        people: &Chain,
+        person: &UserName,
+        known: (&str, &AccountId),
+    ) -> Whose {
         // Whatever needs a record that cannot be read is refused anyway.
         let Ok(record) = self.of(person) else {
             return Whose::Own;
         };
+        if record.may_be_of_namesake(person) && known.1.id() != Some(&record.owner) {
+            let whose = check_namesake(people, &record, person, known.0).await;
+            if whose != Whose::Own {
+                return whose;
+            }
+        }
         let id = match known {
-            (_, Identity::Id(id)) => id,
-            (_, Identity::Name) => return Whose::Own,
-            (source, Identity::Untold) => {
+            (_, AccountId::Known(id)) => id,
+            (_, AccountId::NotSupported) => return Whose::Own,
+            (source, AccountId::Unknown) => {
                 if record.is_guarded() || !self.tells_ids(source) {
                     return Whose::Own;
                 }
@@ -130,7 +142,7 @@ impl Factors {
             }
         };
         let before = self.name_of(id);
-        let is_other = |name: &String| folded(name) != folded(person);
+        let is_other = |name: &UserName| name.key() != person.key();
         let before = before.filter(is_other);
         if record.owner == *id && record.is_guarded() {
             if let Some(before) = before {
@@ -162,7 +174,12 @@ impl Factors {
     }
 
     /// Lets the factors under an earlier name follow their owner. `is_of_others`: somebody else had the present name.
-    async fn follow(&self, (before, person): (&str, &str), id: &str, is_of_others: bool) -> Whose {
+    async fn follow(
+        &self,
+        (before, person): (&UserName, &UserName),
+        id: &str,
+        is_of_others: bool,
+    ) -> Whose {
         match self.of(before) {
             Ok(old) if !old.is_guarded() && (old.owner == *id || old.owner.is_empty()) => {
                 match is_of_others {
@@ -198,8 +215,8 @@ impl Factors {
     }
 
     /// Whether a record has this owner, and can be found by the id.
-    pub fn is_bound(&self, person: &str, id: &str) -> bool {
-        let is_here = |name: String| folded(&name) == folded(person);
+    pub fn is_bound(&self, person: &UserName, id: &str) -> bool {
+        let is_here = |name: UserName| name.key() == person.key();
         self.name_of(id).is_some_and(is_here)
             && self.of(person).is_ok_and(|record| record.owner == id)
     }
@@ -210,17 +227,18 @@ impl Factors {
     /// # Errors
     /// [`ChangeRefusal`]
     #[boxed]
-    pub async fn bind(&self, person: &str, id: &str) -> Result<(), ChangeRefusal> {
+    pub async fn bind(&self, person: &UserName, id: &str) -> Result<(), ChangeRefusal> {
         // A factor that was shown elsewhere, as at Duo, is nothing to store.
         if !self.guard(person) {
             return Ok(());
         }
         let source = source_of(id);
         if !self.tells_ids(source) {
-            self.write_place(place_of_source(source), source).await?;
+            self.write_place(place_of_source(source), &UserName::from_stored(source))
+                .await?;
         }
         let before = self.name_of(id);
-        let before = before.filter(|name| folded(name) != folded(person));
+        let before = before.filter(|name| name.key() != person.key());
         let is_own = |record: Record| record.owner == id;
         if !self.of(person).is_ok_and(is_own) {
             // Somebody with two names has factors under both, and keeps them.
@@ -257,7 +275,7 @@ impl Factors {
     #[boxed]
     pub async fn relocate(
         &self,
-        (from, to): (&str, &str),
+        (from, to): (&UserName, &UserName),
         id: &str,
         by: &str,
     ) -> Result<Result<(), NotMoved>, ChangeRefusal> {
@@ -274,7 +292,8 @@ impl Factors {
             let moved = Record {
                 person: to.to_owned(),
                 owner: id.to_owned(),
-                codes_for: old.hashed_for().to_owned(),
+                codes_for: Some(old.hashed_for().clone()),
+                is_self_enrolled: old.is_self_enrolled && by == CASTOR,
                 wish: None,
                 ..old.clone()
             };
@@ -343,7 +362,7 @@ impl Factors {
     /// [`ChangeRefusal`]
     #[boxed]
     pub async fn forget(&self, record: &Record, by: &str) -> Result<(), ChangeRefusal> {
-        let person = record.person.as_str();
+        let person = &record.person;
         // The record, the count of wrong codes and the pass for a day.
         let Id { kind, key } = place(person);
         let mut places = ["", "-guesses", "-day"]
@@ -352,7 +371,7 @@ impl Factors {
         // It may be the one of somebody who has moved on.
         if self
             .name_of(&record.owner)
-            .is_some_and(|name| folded(&name) == folded(person))
+            .is_some_and(|name| name.key() == person.key())
         {
             places.push(place_of_id(&record.owner));
         }
@@ -397,13 +416,13 @@ impl Factors {
     }
 
     /// Under which name the record of this person is.
-    pub fn name_of(&self, id: &str) -> Option<String> {
+    pub fn name_of(&self, id: &str) -> Option<UserName> {
         let found = self.read::<Whereabouts>(&place_of_id(id)).ok()?.0;
         found.map(|found| found.person)
     }
 
     /// Empties the record under an old name of somebody whose factors are under `now`.
-    async fn leave(&self, old: &str, id: &str, now: &str) {
+    async fn leave(&self, old: &UserName, id: &str, now: &UserName) {
         let empty = |record: &mut Record| {
             let is_theirs = record.owner == id && record.is_guarded();
             if is_theirs {
@@ -422,11 +441,11 @@ impl Factors {
     }
 
     /// Notes under which name the record of a person is.
-    pub(super) async fn point(&self, id: &str, person: &str) -> Result<(), ChangeRefusal> {
+    pub(super) async fn point(&self, id: &str, person: &UserName) -> Result<(), ChangeRefusal> {
         self.write_place(place_of_id(id), person).await
     }
 
-    async fn write_place(&self, place: Id, person: &str) -> Result<(), ChangeRefusal> {
+    async fn write_place(&self, place: Id, person: &UserName) -> Result<(), ChangeRefusal> {
         let here = || Whereabouts {
             person: person.to_owned(),
         };
@@ -460,7 +479,7 @@ impl Factors {
         }
         let (mut found, mut others) = (1, 1);
         for one in self.some_owned(source, &record.person) {
-            if let Identity::Id(id) = people.identify_now(&one.person).await {
+            if let AccountId::Known(id) = people.identify_now(&one.person).await {
                 found += 1;
                 others += usize::from(id != one.owner);
             }
@@ -489,7 +508,7 @@ impl Factors {
     }
 
     /// Some records with factors and an owner from this source, but not that of `person`.
-    fn some_owned(&self, source: &str, person: &str) -> Vec<Record> {
+    fn some_owned(&self, source: &str, person: &UserName) -> Vec<Record> {
         let versions: Vec<_> = {
             let stored = self.documents.versions().read();
             let all = stored.of_kind(SECOND_FACTOR);
@@ -499,7 +518,7 @@ impl Factors {
         let is_one = |record: &Record| {
             source_of(&record.owner) == source
                 && record.is_guarded()
-                && folded(&record.person) != folded(person)
+                && record.person.key() != person.key()
         };
         records.filter(is_one).take(SAMPLE).collect()
     }

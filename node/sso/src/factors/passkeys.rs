@@ -13,6 +13,7 @@ use super::kinds::key::bytes;
 use super::metrics::PASSKEY;
 use super::{Factors, Record, Shown, Unreadable, place};
 use castor_cluster::documents::{ChangeRefusal, Documents, SECOND_FACTOR};
+use castor_user::UserName;
 use castor_util::boxed;
 
 /// The last use of a key is stored at most once in so many milliseconds, so that not every sign-in is written to all disks.
@@ -97,7 +98,7 @@ impl Factors {
     /// # Errors
     /// [`ChangeRefusal`]: most of them do not answer.
     #[boxed]
-    pub async fn of_most(&self, person: &str) -> Result<Record, ChangeRefusal> {
+    pub async fn of_most(&self, person: &UserName) -> Result<Record, ChangeRefusal> {
         self.documents
             .ask_most(vec![place(person)], &self.voters()?)
             .await?;
@@ -123,7 +124,9 @@ impl Factors {
                 key.map(|key| key.used = Some(now)).is_some()
             };
             if note(&mut record.clone())
-                && let Err(error) = factors.change(&record.person, &record.person, note).await
+                && let Err(error) = factors
+                    .change(&record.person, record.person.as_str(), note)
+                    .await
             {
                 tracing::warn!(%error, "the use of a passkey was not stored");
             }
@@ -136,7 +139,7 @@ impl Factors {
     /// # Errors
     /// [`ChangeRefusal`]
     #[boxed]
-    pub async fn end_passkeys(&self, person: &str) -> Result<(), ChangeRefusal> {
+    pub async fn end_passkeys(&self, person: &UserName) -> Result<(), ChangeRefusal> {
         let end = |record: &mut Record| {
             // An id tells its owner from the next one.
             let ends = record.owner.is_empty() && record.has_passkey();
@@ -172,7 +175,7 @@ impl Record {
     ) -> Option<Proof> {
         let person = Person {
             handle: &bytes(&self.handle),
-            name: &self.person,
+            name: self.person.as_str(),
             credentials: &self.credentials(),
         };
         let verified = party.verify(answer, &person, Purpose::Passkey, challenge);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::kinds::{self, code::App, key::SecurityKey};
 use castor_services::factors::Factor;
+use castor_user::UserName;
 
 /// Most letters in the name of an app or key.
 const NAME_MAX: usize = 60;
@@ -27,14 +28,17 @@ pub const WISH_MS: u64 = 24 * 3_600_000;
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Record {
     /// The person, as sessions name them.
-    pub person: String,
-    /// The id that the source of the account has for the person, as [`Identity`](castor_authn::Identity) writes it. It tells
+    pub person: UserName,
+    /// The id that the source of the account has for the person, as [`AccountId`](castor_user::AccountId) writes it. It tells
     /// them from the next owner of the name. Empty if it is not known, also after an older release has written the record.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub owner: String,
-    /// The name that the person had when the recovery codes or the pass were made; empty for the present one.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub codes_for: String,
+    /// Whether the user enrolled a factor under exactly this name. Otherwise an operator may have typed it. Release 0.2 drops it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_self_enrolled: bool,
+    /// The name that the person had when the recovery codes or the pass were made; `None` for the present one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub codes_for: Option<UserName>,
     /// Apps that show codes.
     #[serde(default)]
     pub apps: Vec<App>,
@@ -139,7 +143,7 @@ fn digits(session: &TicketKey) -> String {
 
 impl Record {
     /// That of somebody who has registered nothing.
-    pub fn of(person: &str) -> Self {
+    pub fn of(person: &UserName) -> Self {
         Self {
             person: person.to_owned(),
             ..Self::default()
@@ -147,11 +151,8 @@ impl Record {
     }
 
     /// The name that hashes of recovery codes and passes were made for.
-    pub fn hashed_for(&self) -> &str {
-        match self.codes_for.as_str() {
-            "" => &self.person,
-            earlier => earlier,
-        }
+    pub fn hashed_for(&self) -> &UserName {
+        self.codes_for.as_ref().unwrap_or(&self.person)
     }
 
     /// The factors that the person can show.
@@ -242,6 +243,7 @@ impl Record {
     pub fn reset(&mut self, pass: Pass) {
         *self = Self {
             person: std::mem::take(&mut self.person),
+            is_self_enrolled: self.is_self_enrolled,
             pass: Some(pass),
             ..Self::default()
         };

@@ -3,8 +3,8 @@
 use castor_factors::recovery::{Code, CodeHash};
 
 use super::{Factors, Record, Shown};
-use castor_authn::spelling::folded;
 use castor_cluster::tickets::UsedOnce;
+use castor_user::UserName;
 
 impl Record {
     /// Whether this is the pass of the help desk, and still good.
@@ -26,8 +26,8 @@ impl Record {
 impl Factors {
     /// The key under which the hashes of recovery codes are made. They stand in a sealed document, so the key only has to
     /// differ between people.
-    pub fn recovery_key(&self, person: &str) -> [u8; 32] {
-        blake3::derive_key("castor 2026 recovery code v1", folded(person).as_bytes())
+    pub fn recovery_key(&self, person: &UserName) -> [u8; 32] {
+        blake3::derive_key("castor 2026 recovery code v1", person.key().as_bytes())
     }
 
     /// Uses up a recovery code.
@@ -50,7 +50,10 @@ impl Factors {
             record.recovery.retain(|one| *one != code);
             record.recovery.len() < before
         };
-        match self.change(&record.person, &record.person, remove).await {
+        match self
+            .change(&record.person, record.person.as_str(), remove)
+            .await
+        {
             Ok(_) => Shown::Right,
             Err(error) => {
                 tracing::warn!(%error, "a recovery code could not be used up");

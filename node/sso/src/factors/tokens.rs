@@ -18,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use super::kinds::code::App;
 use super::record::NotAdded;
 use super::{CASTOR, Factors, Pass, Record, Shown, Unreadable};
-use castor_authn::spelling::folded;
 use castor_cluster::documents::{Change, ChangeRefusal, SECOND_FACTOR, Seen};
 use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
 use castor_services::factors::Factor;
+use castor_user::{UserKey, UserName};
 use castor_util::boxed;
 use castor_util::clock;
 use castor_util::words::hexadecimal;
@@ -39,7 +39,7 @@ const SAME_MS: u64 = 5_000;
 #[derive(Clone, Serialize, Deserialize)]
 struct StoredToken {
     /// Who has it, or had it last.
-    person: String,
+    person: UserName,
     serial: String,
     /// `None` after it was removed from the list.
     token: Option<Token>,
@@ -88,12 +88,12 @@ pub enum NotGiven {
     Unknown(String),
     /// Somebody has it.
     #[error("{0} has this token")]
-    Taken(String),
+    Taken(UserName),
     /// Somebody has it, so it stays in the list.
     #[error("{person} has this token: unassign it first, with castor factors tokens take {serial}")]
     Needed {
         /// Who has it.
-        person: String,
+        person: UserName,
         /// The number on its back.
         serial: String,
     },
@@ -111,7 +111,7 @@ pub enum NotGiven {
 /// A serial number without the differences with which people type it.
 fn plain(serial: &str) -> String {
     let letters = serial.chars().filter(|letter| !letter.is_whitespace());
-    folded(&letters.collect::<String>())
+    UserKey::of(&letters.collect::<String>()).into()
 }
 
 fn place(serial: &str) -> Id {
@@ -182,7 +182,7 @@ impl Factors {
                 }
                 None => {
                     let kept = StoredToken {
-                        person: String::new(),
+                        person: UserName::default(),
                         serial,
                         token: Some(new.token),
                         clock: Clock::ahead_by(new.ahead),
@@ -226,7 +226,7 @@ impl Factors {
             let person = self.holder(&kept)?;
             let Some(token) = kept.token else { continue };
             tokens.push(Listed {
-                person,
+                person: person.map(String::from),
                 shape: token.shape(),
                 algorithm: token.algorithm(),
                 ahead_seconds: kept.clock.ahead.saturating_mul(token.shape().1.into()),
@@ -239,8 +239,8 @@ impl Factors {
     }
 
     /// Who has a token. The record of the person decides, because people remove what they have themselves.
-    fn holder(&self, kept: &StoredToken) -> Result<Option<String>, Unreadable> {
-        if kept.person.is_empty() {
+    fn holder(&self, kept: &StoredToken) -> Result<Option<UserName>, Unreadable> {
+        if kept.person.as_str().is_empty() {
             return Ok(None);
         }
         let record = self.of(&kept.person)?;
@@ -262,16 +262,16 @@ impl Factors {
     pub async fn give_token(
         &self,
         serial: &str,
-        person: &str,
+        person: &UserName,
         by: &str,
-    ) -> Result<Result<String, NotGiven>, ChangeRefusal> {
+    ) -> Result<Result<UserName, NotGiven>, ChangeRefusal> {
         self.all_know_tokens()?;
         let kept = match self.token(serial)? {
             Ok(kept) => kept,
             Err(why) => return Ok(Err(why)),
         };
         match self.holder(&kept)? {
-            Some(holder) if folded(&holder) == folded(person) => return Ok(Ok(holder)),
+            Some(holder) if holder.key() == person.key() => return Ok(Ok(holder)),
             Some(holder) => return Ok(Err(NotGiven::Taken(holder))),
             None => {}
         }
@@ -317,7 +317,7 @@ impl Factors {
         &self,
         serial: &str,
         by: &str,
-    ) -> Result<Result<String, NotGiven>, ChangeRefusal> {
+    ) -> Result<Result<UserName, NotGiven>, ChangeRefusal> {
         let kept = match self.token(serial)? {
             Ok(kept) => kept,
             Err(why) => return Ok(Err(why)),

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CASTOR, Factors, Unreadable, place};
 use castor_cluster::documents::ChangeRefusal;
+use castor_user::UserName;
 
 /// For each IdP, the attributes and values of the last login that make the user an operator.
 pub type UpstreamRoles = BTreeMap<String, Vec<(String, String)>>;
@@ -15,11 +16,11 @@ pub type UpstreamRoles = BTreeMap<String, Vec<(String, String)>>;
 /// A release that does not know this document reads it as a record without factors.
 #[derive(Serialize, Deserialize)]
 struct Document {
-    person: String,
+    person: UserName,
     upstream_roles: UpstreamRoles,
 }
 
-fn place_of_roles(user: &str) -> Id {
+fn place_of_roles(user: &UserName) -> Id {
     let record = place(user);
     Id::new(&record.kind, format!("{}-roles", record.key))
 }
@@ -29,7 +30,7 @@ impl Factors {
     ///
     /// # Errors
     /// This node cannot read it now.
-    pub fn upstream_roles(&self, user: &str) -> Result<UpstreamRoles, Unreadable> {
+    pub fn upstream_roles(&self, user: &UserName) -> Result<UpstreamRoles, Unreadable> {
         let (document, _) = self.read::<Document>(&place_of_roles(user))?;
         Ok(document
             .map(|document| document.upstream_roles)
@@ -42,7 +43,7 @@ impl Factors {
     /// [`ChangeRefusal`]
     pub async fn remember_upstream_roles(
         &self,
-        user: &str,
+        user: &UserName,
         provider: &str,
         granted: &[(String, String)],
     ) -> Result<(), ChangeRefusal> {
@@ -59,6 +60,11 @@ impl Factors {
             upstream_roles: UpstreamRoles::new(),
         };
         let revise = |document: &mut Document| {
+            // *Security*: a user whose name differs in case must not make the help desk forget an operator.
+            if granted.is_empty() && document.person != *user {
+                return Ok(());
+            }
+            user.clone_into(&mut document.person);
             document
                 .upstream_roles
                 .insert(provider.to_owned(), granted.to_vec());

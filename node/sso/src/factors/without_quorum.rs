@@ -12,6 +12,7 @@ use prometheus::{IntCounter, PullingGauge, Registry};
 
 use super::place;
 use castor_cluster::tickets::{Deciders, Tickets};
+use castor_user::UserName;
 
 /// What the audit log says about such a login.
 pub(crate) const NOTE: &str = "accepted without a majority of factors.voters";
@@ -108,7 +109,7 @@ impl WithoutQuorum {
     }
 
     /// Counts a guess before it is judged, so that parallel requests gain nothing. False if the user has none left.
-    pub(super) fn take_guess(&self, user: &str) -> bool {
+    pub(super) fn take_guess(&self, user: &UserName) -> bool {
         let (Id { key, .. }, mut guesses) = (place(user), lock(&self.guesses));
         if guesses.len() >= USERS_MAX && !guesses.contains_key(&key) {
             return false;
@@ -119,7 +120,7 @@ impl WithoutQuorum {
     }
 
     /// A code or passkey of this user was accepted.
-    pub(crate) fn count_accepted(&self, user: &str) {
+    pub(crate) fn count_accepted(&self, user: &UserName) {
         lock(&self.guesses).remove(&place(user).key);
         self.accepted.inc();
     }

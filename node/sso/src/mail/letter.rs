@@ -123,7 +123,7 @@ pub(super) fn write(
     };
     if notice.what != What::Test {
         let mut facts = vec![
-            say("mail_account", "name", &plain(&notice.person)),
+            say("mail_account", "name", &plain(notice.person.as_str())),
             say("mail_when", "time", &moment(when, TimeZone::system())),
         ];
         if let Some(origin) = &notice.origin {
@@ -224,6 +224,7 @@ mod tests {
     use super::*;
     use crate::mail::Origin;
     use castor_config::value::Value as _;
+    use castor_user::UserName;
 
     fn config(set: &[&str]) -> Config {
         let sources = config::Sources {
@@ -241,7 +242,7 @@ mod tests {
         let attributes = attributes.iter();
         Notice {
             what,
-            person: "jane\r\nBcc: all".to_owned(),
+            person: UserName::from_stored("jane\r\nBcc: all"),
             attributes: attributes
                 .map(|(name, value)| ((*name).to_owned(), vec![(*value).to_owned()]))
                 .collect(),

@@ -26,6 +26,7 @@ use castor_authn::Chain;
 use castor_cluster::tickets::Tickets;
 use castor_config::Live;
 use castor_ops::audit::{Action, Audit, Event};
+use castor_user::UserName;
 use castor_util::boxed;
 use castor_util::clock::{self, Rng};
 use castor_web::Web;
@@ -62,7 +63,7 @@ pub struct Notice {
     /// What has happened.
     pub what: What,
     /// The person, as sessions name them.
-    pub person: String,
+    pub person: UserName,
     /// The attributes that the person signed in with; empty if somebody else did this.
     pub attributes: Vec<(String, Vec<String>)>,
     /// Where the person, or who pretends to be them, was at that time; `None` if somebody else did this.
@@ -215,7 +216,7 @@ impl Mail {
             if !is_ours.await {
                 return;
             }
-            let place = mail.0.queue.enter(&notice.person);
+            let place = mail.0.queue.enter(notice.person.as_str());
             drop(turn);
             match place {
                 Ok(_place) => {
@@ -245,7 +246,7 @@ impl Mail {
         })?;
         let notice = Notice {
             what: What::Test,
-            person: String::new(),
+            person: UserName::default(),
             attributes: Vec::new(),
             origin: None,
         };
@@ -300,8 +301,8 @@ impl Mail {
         if let Some(address) = find(&notice.attributes) {
             return Some(address);
         }
-        let (person, _) = parts.people.look_up(&notice.person).await?;
-        notice.attributes = person.attributes;
+        let (person, _) = parts.people.look_up(notice.person.as_str()).await?;
+        notice.attributes = person.attributes.into();
         find(&notice.attributes)
     }
 
@@ -392,7 +393,7 @@ impl Mail {
         let origin = notice.origin.as_ref();
         inner.parts.audit.record(&Event {
             action,
-            who: Some(notice.person.clone()),
+            who: Some(notice.person.to_string()),
             what: format!("{}: {says}", notice.what.word()),
             client: origin.and_then(|origin| origin.address),
             request: origin.map(|origin| origin.request.clone()),

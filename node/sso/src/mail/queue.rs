@@ -6,10 +6,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use castor_user::UserKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
-
-use castor_authn::spelling::folded;
 
 /// Most mails that wait for the server.
 const WAITING_MAX: u32 = 1_000;
@@ -35,14 +34,14 @@ pub(super) struct Queue {
     deciding: Arc<Semaphore>,
     waiting: Arc<Semaphore>,
     /// The number of places that somebody has.
-    people: Mutex<HashMap<String, usize>>,
+    people: Mutex<HashMap<UserKey, usize>>,
 }
 
 /// The place of a mail, until it is dropped.
 #[derive(Debug)]
 pub(super) struct QueuedMail {
     queue: Arc<Queue>,
-    person: String,
+    person: UserKey,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -63,7 +62,7 @@ impl Queue {
 
     /// A place for a mail to this person.
     pub(super) fn enter(self: &Arc<Self>, person: &str) -> Result<QueuedMail, Full> {
-        let person = folded(person);
+        let person = UserKey::of(person);
         let mut people = self.people.lock().unwrap_or_else(PoisonError::into_inner);
         let taken = people.get(&person).copied().unwrap_or_default();
         if taken >= TO_ONE_MAX {

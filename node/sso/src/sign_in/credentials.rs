@@ -1,6 +1,5 @@
 //! Checks credentials, with the same throttle and the same audit events for the login form and for REST clients.
 
-use castor_proto::ticket::Principal;
 use zeroize::Zeroizing;
 
 use super::gate::{self, LoginStart};
@@ -10,17 +9,22 @@ use castor_authn::attributes::IncompleteSource;
 use castor_authn::credential::{CredentialError, PASSWORD_MAX};
 use castor_authn::throttle::Attempt;
 use castor_authn::{
-    AccountDetails, Admitted, Credential, Decision, Identity, NewPassword, Notice, Rejection,
-    Throttled, Weakness,
+    AccountDetails, Admitted, Credential, Decision, NewPassword, Notice, Rejection, Throttled,
+    Weakness,
 };
 use castor_ops::audit::{Action, Reason, Why};
+use castor_user::{Account, AccountId, User};
 use castor_web::pages::AccountState;
 
 /// The result of a check of credentials.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is returned once, and never stored"
+)]
 pub(crate) enum CredentialResult {
     /// The credentials are right.
     Accepted {
-        principal: Principal,
+        principal: User,
         /// Name of the handler that accepted them.
         handler: &'static str,
         /// A notice about the person's password.
@@ -55,6 +59,7 @@ impl RequestContext<'_> {
         if self.has_failed(Dependency::Password) || self.has_failed(Dependency::Hook) {
             return CredentialResult::NotNow;
         }
+
         let began = self.sso.tickets.now();
         let typed = Credential::typed(username, password, &self.sso.config.load().authn);
         let credential = match typed {
@@ -66,6 +71,7 @@ impl RequestContext<'_> {
             }
         };
         let username = credential.username();
+        let revoked = gate::find_revocation(&self.sso.replica, username);
         let attempt = match self.admitted(username, at).await {
             Ok(attempt) => attempt,
             Err(throttled) => return CredentialResult::Throttled(throttled),
@@ -80,7 +86,8 @@ impl RequestContext<'_> {
                 identity,
                 password,
             } => {
-                let start = LoginStart::new(&self.sso.replica, &principal.id, began, password);
+                let start = LoginStart::new(&self.sso.replica, &principal.name, began, password)
+                    .revocable_after(began.max(revoked));
                 self.sso.throttle.learn(username);
                 attempt.accepted().await;
                 let principal = self.accept_account(principal, identity, handler, without);
@@ -123,11 +130,11 @@ impl RequestContext<'_> {
     /// Records a right password, and returns the user for a session.
     fn accept_account(
         &self,
-        principal: Principal,
-        identity: Identity,
+        principal: Account,
+        identity: AccountId,
         handler: &'static str,
         without: Vec<IncompleteSource>,
-    ) -> Principal {
+    ) -> User {
         let details = AccountDetails {
             identity,
             ..AccountDetails::default()
@@ -145,7 +152,7 @@ impl RequestContext<'_> {
         }
         self.audit(
             Action::AuthenticationSuccess,
-            Some(&account.principal.id),
+            Some(account.principal.name.as_str()),
             what,
         );
         let mut principal = gate::to_principal(account);

@@ -5,6 +5,7 @@ use http::header;
 use super::request::RequestContext;
 use crate::factors::{Record, Shown};
 use crate::mail::{Notice, Origin, What};
+use castor_user::UserName;
 
 /// Most letters of what a browser says about itself that are looked at.
 const AGENT_MAX: usize = 500;
@@ -14,7 +15,7 @@ type Attributes = [(String, Vec<String>)];
 
 impl RequestContext<'_> {
     /// Tells a person with these attributes, and does not wait. `event` is the same when the request is sent again.
-    pub fn tell(&self, (person, attributes): (&str, &Attributes), what: What, event: &str) {
+    pub fn tell(&self, (person, attributes): (&UserName, &Attributes), what: What, event: &str) {
         if let Some(factors) = &self.sso.factors {
             factors.tell(self.mail_notice(person, attributes, what), event);
         }
@@ -30,7 +31,7 @@ impl RequestContext<'_> {
         let Some(factors) = &self.sso.factors else {
             return;
         };
-        let person = record.person.as_str();
+        let person = &record.person;
         match shown {
             Shown::Right => {
                 let key = factors.recovery_key(record.hashed_for());
@@ -50,7 +51,7 @@ impl RequestContext<'_> {
         }
     }
 
-    fn mail_notice(&self, person: &str, attributes: &Attributes, what: What) -> Notice {
+    fn mail_notice(&self, person: &UserName, attributes: &Attributes, what: What) -> Notice {
         let agent = self.headers.get(header::USER_AGENT);
         let agent = agent.and_then(|agent| agent.to_str().ok());
         Notice {

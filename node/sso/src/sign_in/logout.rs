@@ -16,7 +16,6 @@ use super::request::{RequestContext, set_cookie};
 use crate::slo::{By, ForBrowser, FrontNotice, Reason, Receipt, SessionEnd};
 use castor_cluster::tickets::{Found, Retry, TicketError};
 use castor_ops::audit::Action;
-use castor_services::authentication::Authentication;
 use castor_util::boxed;
 use castor_web::cookies::{self, Presented};
 use castor_web::headers::Needs;
@@ -128,7 +127,7 @@ impl RequestContext<'_> {
         };
         let ended = self.sso.tickets.end_session(id).await?;
         if ended.existed {
-            let who = principal.as_ref().map(|principal| principal.id.as_str());
+            let who = principal.as_ref().map(|principal| principal.name.as_str());
             let what = match way {
                 Way::Browser | Way::Program => id.masked(),
                 Way::FromProvider | Way::ByProvider => {
@@ -139,10 +138,10 @@ impl RequestContext<'_> {
         }
         if let Some(login) = principal
             .as_ref()
-            .map(Authentication::of)
-            .filter(|login| login.is_successor())
+            .map(|user| &user.login)
+            .filter(|login| login.family.is_some())
         {
-            self.end_siblings(login.family(id.key())).await;
+            self.end_siblings(login.family_alias(id.key())).await;
         }
         let partial = (ended.existed || is_unplaced) && ended.missing > 0;
         let end = SessionEnd {

@@ -385,14 +385,14 @@ impl Job {
         if !self.failed.is_empty() {
             what.push_str(&format!(", not told: {}", untold::list(&self.failed)));
         }
-        let owner = self.end.principal.as_ref().map(|p| p.id.clone());
+        let owner = self.end.principal.as_ref().map(|p| p.name.clone());
         self.shared.parts.audit.record(&Event {
             action: if self.failed.is_empty() && !is_full {
                 Action::LogoutSuccess
             } else {
                 Action::LogoutFailed
             },
-            who: self.end.by.actor.clone().or(owner),
+            who: self.end.by.actor.clone().or(owner.map(String::from)),
             what,
             client: self.end.by.client,
             request: self.end.by.request.clone(),

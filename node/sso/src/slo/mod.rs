@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use castor_proto::delta::{ServiceKey, ServiceUse};
 use castor_proto::limits::SERVICES_MAX;
-use castor_proto::ticket::{Principal, TicketKey};
+use castor_proto::ticket::TicketKey;
 use jiff::Timestamp;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -34,6 +34,7 @@ use castor_ops::audit::Audit;
 use castor_ops::outbound::{Outbound, Posted, Reach, Target};
 use castor_services::user_view::UserView;
 use castor_services::{RegisteredService, Registry};
+use castor_user::User;
 use castor_util::clock;
 
 pub use metrics::SloMetrics;
@@ -95,7 +96,7 @@ pub struct SessionEnd {
     /// Its masked id, for the audit record.
     pub masked: String,
     /// The person. Without it, logout requests contain no user name.
-    pub principal: Option<Principal>,
+    pub principal: Option<User>,
     /// The visited applications.
     pub visited: Visited,
     /// Whether some nodes do not know yet that the session has ended. They may know further applications.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use castor_proto::delta::{ServiceKey, ServiceUse};
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::Principal;
 
 use super::{Carrier, Letter, NoLetter};
 use castor_ops::outbound::Reach;
 use castor_services::Registry;
 use castor_services::definition::{LogoutType, RegisteredService};
 use castor_services::url::without_session;
+use castor_user::User;
 use castor_web::headers;
 
 /// How the addresses of the console and of the account page begin. They end with the session.
@@ -65,7 +65,7 @@ impl Plan {
     /// that does not speak CAS.
     pub(super) fn new(
         registry: &Registry,
-        principal: Option<&Principal>,
+        principal: Option<&User>,
         visited: &[(ServiceKey, ServiceUse)],
         write: impl Fn(&Arc<RegisteredService>, &ServiceUse) -> Result<Letter, NoLetter>,
     ) -> Self {
@@ -189,6 +189,7 @@ mod tests {
     use super::*;
     use castor_services::definition::Report;
     use castor_services::registry::Snapshot;
+    use castor_user::UserName;
 
     fn service(id: i64, pattern: &str, extra: &str) -> RegisteredService {
         let text = format!(
@@ -233,9 +234,9 @@ mod tests {
             service(6, "app://.*", r#", "logoutType": "FRONT_CHANNEL""#),
             service(9, "https://.*", ""),
         ]));
-        let principal = Principal {
-            id: "jane".to_owned(),
-            attributes: Vec::new(),
+        let principal = User {
+            name: UserName::from_stored("jane"),
+            ..User::default()
         };
         let visited = [
             visit(1, "https://a.edu/x;jsessionid=1?y=2#z"),

@@ -8,6 +8,7 @@ use castor_services::participation::SessionFacts;
 use castor_services::registry::Snapshot;
 use castor_services::release::RESERVED_NAMES;
 use castor_services::yaml;
+use castor_user::User;
 
 /// A compiled pattern may take 2 MiB, twice that while it is compiled, and a definition has several.
 const PATTERNS: usize = 64 << 20;
@@ -55,10 +56,10 @@ fn decide(service: &RegisteredService, text: &str) {
         headers: &headers,
     };
     let values = vec!["jane@example.edu".to_owned(), text.to_owned()];
-    let principal = Principal {
+    let principal = User::decode(Principal {
         id: "jane".to_owned(),
         attributes: vec![("mail".to_owned(), values)],
-    };
+    });
     let _ = service.access(&principal, "file", &asking);
     let _ = service.proxy.allows("https://app.example.edu/pgt");
     let _ = service.participation.accepts(&SessionFacts {

@@ -30,7 +30,7 @@ pub fn users(bytes: &[u8]) {
 fn taken(users: &Users) {
     for name in users.names() {
         let (principal, hash) = users.get(name).expect("named by the file");
-        assert_eq!(principal.id, name);
+        assert_eq!(principal.name.as_str(), name);
         let typed = Credential::new(name, "x").map(|typed| typed.username().to_owned());
         assert_eq!(typed.as_deref(), Ok(name), "nobody could type this name");
         let cost = hash.cost();

@@ -3,6 +3,7 @@
 use castor_cluster::tickets::SessionStart;
 use castor_proto::ticket::Principal;
 use castor_sso::factors::day_pass::DAY_MS;
+use castor_user::User;
 use serde_json::Value;
 
 use super::{
@@ -105,10 +106,10 @@ async fn it_ends_when_the_help_desk_says_so_and_needs_a_factor() {
     // A sign-in that was under way.
     let late = SessionStart {
         earlier: None,
-        principal: Principal {
+        principal: User::decode(Principal {
             id: CASUSER.0.to_owned(),
             attributes: vec![("castorDayPass".to_owned(), vec!["1".to_owned()])],
-        },
+        }),
         handler: "test",
         remember_me: false,
         client_address: "-".to_owned(),

@@ -5,6 +5,7 @@ use castor_factors::recovery::Code;
 use castor_factors::totp::STEP_SECONDS;
 use castor_factors::totp::Secret;
 use castor_sso::factors::{Record, Shown};
+use castor_user::UserName;
 use serde_json::Value;
 
 use super::{CASUSER, cluster, give_app, record, with_code, with_password};
@@ -40,12 +41,15 @@ async fn after_100_wrong_codes_in_a_row_only_another_factor_helps() {
     let mut phone = give_app(node, "casuser", "Phone").await;
     let recovery = Code::new(&[7; 10]);
     let factors = node.sso.factors.as_ref().unwrap();
-    let hash = recovery.hash(&factors.recovery_key("casuser"));
+    let hash = recovery.hash(&factors.recovery_key(&UserName::from_stored("casuser")));
     let add = |record: &mut Record| {
         record.recovery = vec![hash.clone()];
         true
     };
-    factors.change("casuser", "casuser", add).await.unwrap();
+    factors
+        .change(&UserName::from_stored("casuser"), "casuser", add)
+        .await
+        .unwrap();
     for (wrong, then) in [(99, Shown::Right), (100, Shown::Off)] {
         for number in 0..wrong {
             assert_eq!(type_in(node, WRONG).await, Shown::Wrong, "{number}");
@@ -129,7 +133,11 @@ async fn without_most_voters_no_record_changes_and_no_guess_has_an_answer() {
     let factors = node.sso.factors.as_ref().unwrap();
     assert!(
         factors
-            .reset("casuser", "professor", (false, None))
+            .reset(
+                &UserName::from_stored("casuser"),
+                "professor",
+                (false, None)
+            )
             .await
             .is_err()
     );

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::{CASUSER, PUBLIC_URL, Phone, cluster, give_app, record, signed_in};
 use crate::util::cluster::Node;
 use crate::util::operators::Who;
+use castor_user::UserName;
 
 const SECRET: &str = "JBSWY3DPEHPK3PXPJBSWY3DP";
 
@@ -47,7 +48,10 @@ async fn what_was_removed_does_not_come_back() {
     let node = &cluster.nodes[0];
     import(node, Who::Socket, false, &["jane"]).await;
     let factors = node.sso.factors.as_ref().unwrap();
-    factors.reset("jane", "ada", (false, None)).await.unwrap();
+    factors
+        .reset(&UserName::from_stored("jane"), "ada", (false, None))
+        .await
+        .unwrap();
     let (_, answer) = import(node, Who::Socket, false, &["jane"]).await;
     assert_eq!(answer["known"][0], "jane");
     assert!(record(node, "jane").apps.is_empty());

@@ -22,6 +22,7 @@ mod without_quorum;
 
 use castor_factors::totp::{STEP_SECONDS, Secret};
 use castor_sso::factors::Record;
+use castor_user::UserName;
 
 use crate::util::cluster::Node;
 use crate::util::sites::{browser, follow, hidden};
@@ -75,12 +76,22 @@ pub(crate) async fn give_app(node: &Node, person: &str, name: &str) -> Phone {
     let secret = Secret::new(&node.sso.rng.bytes());
     let app = factors.new_app(name, 0, &secret);
     let add = |record: &mut Record| record.add_app(app.clone()).is_ok();
-    assert!(factors.change(person, person, add).await.unwrap());
+    assert!(
+        factors
+            .change(&UserName::from_stored(person), person, add)
+            .await
+            .unwrap()
+    );
     Phone { secret, last: 0 }
 }
 
 fn record(node: &Node, person: &str) -> Record {
-    node.sso.factors.as_ref().unwrap().of(person).unwrap()
+    node.sso
+        .factors
+        .as_ref()
+        .unwrap()
+        .of(&UserName::from_stored(person))
+        .unwrap()
 }
 
 /// Sends a form of the login page.

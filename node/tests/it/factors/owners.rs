@@ -3,10 +3,11 @@
 use std::sync::{Arc, Mutex};
 
 use castor_authn::{
-    AccountDetails, Authenticator, BoxFuture, Credential, Identity, Rejection, Trace, Verdict,
+    AccountDetails, Authenticator, BoxFuture, Credential, Rejection, Trace, Verdict,
 };
-use castor_proto::ticket::Principal;
+
 use castor_sso::consents::Allowed;
+use castor_user::{AccountId, UserName};
 use serde_json::{Value, json};
 
 use super::keys::{confirm, new_key, options};
@@ -56,16 +57,16 @@ impl Directory {
         let Some((name, id)) = self.find(|one, _| one == name) else {
             return Verdict::Rejected(Rejection::UnknownUser);
         };
-        let person = Principal {
-            id: name.to_owned(),
-            attributes: vec![],
+        let person = castor_user::Account {
+            name: UserName::from_stored(name),
+            attributes: vec![].into(),
         };
         let identity = match id {
-            "" => Identity::Untold,
+            "" => AccountId::Unknown,
             "disabled" => return Verdict::Rejected(Rejection::Disabled),
             id => match id.split_once(':') {
-                Some((source, id)) => Identity::new(source, id),
-                None => Identity::new("campus", id),
+                Some((source, id)) => AccountId::new(source, id),
+                None => AccountId::new("campus", id),
             },
         };
         let notice = None;
@@ -100,7 +101,7 @@ impl Authenticator for Directory {
                 has_name: self.find(|one, _| one == name).is_some(),
                 now_called: self
                     .find(|_, one| format!("campus:{one}") == id)
-                    .map(|(name, _)| name.to_owned()),
+                    .map(|(name, _)| UserName::from_stored(name)),
             })
         })
     }
@@ -128,7 +129,7 @@ async fn with_app(node: &Node, name: &'static str) -> Phone {
     .await;
     let factors = node.sso.factors.as_ref().unwrap();
     until("the record is found by the id", || {
-        factors.is_bound(name, &record(node, name).owner)
+        factors.is_bound(&UserName::from_stored(name), &record(node, name).owner)
     })
     .await;
     phone
@@ -186,7 +187,10 @@ async fn a_security_key_follows_its_owner_to_another_name() {
     let page = confirm(&mut doe, node, &asked, &key.create(&options(&asked))).await;
     assert!(page.body.contains("Blue is registered"), "{}", page.body);
     let factors = node.sso.factors.as_ref().unwrap();
-    until("the owner is known", || factors.is_bound("doe", "campus:1")).await;
+    until("the owner is known", || {
+        factors.is_bound(&UserName::from_stored("doe"), "campus:1")
+    })
+    .await;
     directory.set(&[("smith", "1")]);
     let mut smith = browser();
     let person = ("smith", PASSWORD);
@@ -355,16 +359,19 @@ async fn consents_of_people_who_have_left_go_although_they_had_no_factor() {
     let node = &cluster.nodes[0];
     let consents = node.sso.consents.as_ref().unwrap();
     let people = [
-        ("eve", Identity::new("campus", "3")),
-        ("elsewhere", Identity::new("staff", "5")),
-        ("doe", Identity::new("campus", "1")),
-        ("early", Identity::Name),
-        ("old", Identity::new("campus", "2")),
-        ("reused", Identity::new("campus", "4")),
+        ("eve", AccountId::new("campus", "3")),
+        ("elsewhere", AccountId::new("staff", "5")),
+        ("doe", AccountId::new("campus", "1")),
+        ("early", AccountId::NotSupported),
+        ("old", AccountId::new("campus", "2")),
+        ("reused", AccountId::new("campus", "4")),
     ];
     for (name, identity) in &people {
         let allowed = Allowed::default();
-        consents.allow(name, identity, allowed).await.unwrap();
+        consents
+            .allow(&UserName::from_stored(*name), identity, allowed)
+            .await
+            .unwrap();
     }
     let (first, next) = consents.some("", 4);
     let (rest, end) = consents.some(&next.unwrap(), 4);
@@ -389,7 +396,7 @@ async fn consents_of_people_who_have_left_go_although_they_had_no_factor() {
     directory.silence(false);
     let (_, done) = ask("POST", "clean", &users).await;
     assert_eq!(done["removed"], json!(names[2..]));
-    let left = names.map(|name| consents.under(name).is_some());
+    let left = names.map(|name| consents.under(&UserName::from_stored(name)).is_some());
     assert_eq!(left, [true, true, false, false, false, false]);
 }
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use castor_proto::ticket::Principal;
-use castor_services::authentication::{AuthenticationMut, FactorProof};
 use castor_services::contexts::CONTEXTS;
 use castor_sso::factors::Record;
+use castor_user::{FactorProof, LoginMethod, User, UserName};
 use serde_json::{Value, json};
 
 use super::keys::key::{Key, USER_PRESENT, USER_VERIFIED};
@@ -286,17 +286,17 @@ async fn a_reset_of_the_new_name_ends_the_passkey_under_the_old_one() {
 
 #[test]
 fn applications_learn_what_is_true_of_a_passkey() {
-    let mut person = Principal {
+    let mut person = User::decode(Principal {
         id: "doe".to_owned(),
         attributes: vec![],
-    };
-    AuthenticationMut::of(&mut person).set_passkey();
+    });
+    person.login.method = LoginMethod::Passkey { is_expired: false };
     // A further factor, or a browser that is remembered for one, takes nothing away.
     for (factor, proof) in [
         ("mfa-webauthn", FactorProof::Presented),
         ("mfa-gauth", FactorProof::TrustedBrowser),
     ] {
-        AuthenticationMut::of(&mut person).set_factor(factor, proof);
+        person.login.set_factor(factor, proof);
         let untrue = CONTEXTS.iter().filter(|one| !one.is_true_of(&person));
         let untrue = untrue.filter_map(|one| one.class.rsplit(':').next());
         assert_eq!(Vec::from_iter(untrue), ["TimeSyncToken", "Password"]);
@@ -318,7 +318,10 @@ async fn none_of_a_thousand_who_are_disabled_or_renamed_over_gets_in() {
             record.keys.clone_from(&model.keys);
             true
         };
-        factors.change(name, name, fill).await.unwrap();
+        factors
+            .change(&UserName::from_stored(name), name, fill)
+            .await
+            .unwrap();
         key.user_handle = Some(number.to_be_bytes().to_vec());
         directory.set(&[(name, name)]);
         assert_eq!(at_bank(node, &key).await["user"], name);
@@ -338,7 +341,10 @@ async fn a_handle_that_two_records_have_opens_neither() {
         record.keys.clone_from(&model.keys);
         true
     };
-    factors.change("professor", "ada", copy).await.unwrap();
+    factors
+        .change(&UserName::from_stored("professor"), "ada", copy)
+        .await
+        .unwrap();
     is_refused(node, &key, UNKNOWN).await;
 }
 

@@ -3,6 +3,7 @@
 use castor_factors::webauthn::Credential;
 use castor_sso::factors::kinds::key::SecurityKey;
 use castor_sso::factors::{Browser, Record};
+use castor_user::UserName;
 use serde_json::Value;
 
 use super::{PROFESSOR, cluster, give_app, record};
@@ -34,7 +35,10 @@ async fn give_key(node: &Node) -> Credential {
         true
     };
     let factors = node.sso.factors.as_ref().unwrap();
-    factors.change("casuser", "casuser", add).await.unwrap();
+    factors
+        .change(&UserName::from_stored("casuser"), "casuser", add)
+        .await
+        .unwrap();
     credential
 }
 
@@ -97,11 +101,13 @@ async fn a_new_password_ends_remembered_browsers() {
     };
     let factors = node.sso.factors.as_ref().unwrap();
     factors
-        .change("casuser", "casuser", remember)
+        .change(&UserName::from_stored("casuser"), "casuser", remember)
         .await
         .unwrap();
-    factors.forget_browsers("CASUSER").await;
+    factors
+        .forget_browsers(&UserName::from_stored("CASUSER"))
+        .await;
     let after = record(node, "casuser");
     assert!(after.browsers.is_empty() && after.keys.len() == 1);
-    assert_eq!(after.person, "casuser");
+    assert_eq!(after.person.as_str(), "casuser");
 }

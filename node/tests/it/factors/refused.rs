@@ -2,6 +2,7 @@
 
 use castor_ops::audit::Reason;
 use castor_sso::factors::Record;
+use castor_user::UserName;
 use serde_json::{Value, json};
 
 use super::day_pass::lend;
@@ -79,12 +80,15 @@ async fn a_mistyped_pass_or_recovery_code_is_told_at_its_own_field() {
     give_app(node, "casuser", "Phone").await;
     let factors = node.sso.factors.as_ref().unwrap();
     let code = castor_factors::recovery::Code::new(&[7; 10]);
-    let hash = code.hash(&factors.recovery_key("casuser"));
+    let hash = code.hash(&factors.recovery_key(&UserName::from_stored("casuser")));
     let add = |record: &mut Record| {
         record.recovery = vec![hash.clone()];
         true
     };
-    factors.change("casuser", "casuser", add).await.unwrap();
+    factors
+        .change(&UserName::from_stored("casuser"), "casuser", add)
+        .await
+        .unwrap();
     lend(node, Who::Socket, "user=casuser").await;
     let mut jane = browser();
     for (field, typed, id, says, reason) in [

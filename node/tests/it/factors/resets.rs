@@ -2,6 +2,7 @@
 
 use castor_sso::factors::Record;
 use castor_sso::factors::record::PASS_MS;
+use castor_user::UserName;
 use serde_json::Value;
 
 use super::{
@@ -85,7 +86,10 @@ async fn after_a_reset_no_password_alone_sets_up_a_factor() {
         pass.until -= PASS_MS + 1;
         true
     };
-    factors.change("casuser", "casuser", age).await.unwrap();
+    factors
+        .change(&UserName::from_stored("casuser"), "casuser", age)
+        .await
+        .unwrap();
     let mut thief = browser();
     let (asked, _) = with_password(&mut thief, node, ACCOUNT, CASUSER).await;
     assert!(

@@ -1,6 +1,7 @@
 //! Every way to a ticket for an application that demands a second factor, and what a session with one is worth.
 
 use castor_sso::factors::Record;
+use castor_user::UserName;
 use castor_util::clock::Clock;
 
 use super::changes::old_session;
@@ -461,12 +462,17 @@ async fn a_used_recovery_code_leads_to_another_phone() {
     let node = &scene.cluster.nodes[0];
     let factors = node.sso.factors.as_ref().unwrap();
     let code = castor_factors::recovery::Code::new(&[7; 10]);
-    let key = factors.recovery_key(CASUSER.0);
+    let key = factors.recovery_key(&UserName::from_stored(CASUSER.0));
     let add = |record: &mut Record| {
         record.recovery.push(code.hash(&key));
         true
     };
-    assert!(factors.change("casuser", "casuser", add).await.unwrap());
+    assert!(
+        factors
+            .change(&UserName::from_stored("casuser"), "casuser", add)
+            .await
+            .unwrap()
+    );
     let mut jane = browser();
     let (asked, login) = with_password(&mut jane, node, LOGIN_BANK, CASUSER).await;
     let told = with_code(&mut jane, node, (&asked, &login), &code.text()).await;

@@ -2,6 +2,7 @@
 
 use castor_cluster::tickets::SessionStart;
 use castor_proto::ticket::Principal;
+use castor_user::User;
 use castor_web::form;
 
 use crate::util::{Answer, Browser, Cluster, Options};
@@ -151,10 +152,10 @@ async fn a_session_lives_no_longer_than_its_first_application_wants() {
     ] {
         let start = SessionStart {
             earlier: None,
-            principal: Principal {
+            principal: User::decode(Principal {
                 id: "casuser".to_owned(),
                 attributes: Vec::new(),
-            },
+            }),
             handler: "test",
             remember_me: false,
             client_address: "-".to_owned(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use castor_config::Period;
 use castor_sso::factors::Record;
 use castor_sso::gate::{HOOK_KNOWN_AS, KNOWN_AS};
+use castor_user::UserName;
 use serde_json::{Value, json};
 
 use super::logins::Entry;
@@ -481,7 +482,12 @@ async fn a_factor_that_is_removed_during_an_interrupt_counts_no_more() {
         true
     };
     let factors = node.sso.factors.as_ref().unwrap();
-    assert!(factors.change("casuser", "casuser", remove).await.unwrap());
+    assert!(
+        factors
+            .change(&UserName::from_stored("casuser"), "casuser", remove)
+            .await
+            .unwrap()
+    );
 
     let answer = submit(&mut user, &cluster, &page, &[("_eventId", "interrupt")]).await;
 
@@ -497,7 +503,8 @@ async fn a_factor_that_is_removed_during_the_call_opens_nothing() {
     let (cluster, hook) = start(1, &[]).await;
     let factors = cluster.nodes[0].sso.factors.clone().unwrap();
     hook.follows(move |_| {
-        let removed = factors.change("casuser", "casuser", |record: &mut Record| {
+        let user = UserName::from_stored("casuser");
+        let removed = factors.change(&user, "casuser", |record: &mut Record| {
             record.apps.clear();
             true
         });

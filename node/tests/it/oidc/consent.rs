@@ -1,7 +1,7 @@
 //! What people are asked before an application learns anything about them, and what becomes of their answers.
 
-use castor_authn::Identity;
 use castor_sso::consents::Allowed;
+use castor_user::{AccountId, UserName};
 use serde_json::json;
 
 use super::application::{App, CASUSER, Fields, Stage, carried, granted, refused, request, text};
@@ -240,7 +240,10 @@ async fn who_types_the_password_for_an_application_types_it_once() {
         let answer = stage.reply(&mut jane, &page, "proceed").await;
         assert!(carried(&answer, app).contains_key("code"), "{more:?}");
         let forget = stage.cluster.nodes[0].sso.consents.as_ref().unwrap();
-        forget.forget("casuser").await.unwrap();
+        forget
+            .forget(&UserName::from_stored("casuser"))
+            .await
+            .unwrap();
     }
 }
 
@@ -299,19 +302,29 @@ async fn what_was_allowed_is_on_the_page_of_the_account_and_can_be_taken_back() 
 async fn who_gets_the_name_of_somebody_else_does_not_get_their_answers() {
     let stage = stage().await;
     let consents = stage.cluster.nodes[0].sso.consents.as_ref().unwrap();
-    let [first, next] = ["1", "2"].map(|id| Identity::new("campus", id));
+    let [first, next] = ["1", "2"].map(|id| AccountId::new("campus", id));
     let allowed = |application: &str| Allowed {
         application: application.to_owned(),
         ..Allowed::default()
     };
-    let allow = consents.allow("jdoe", &first, allowed("wiki"));
-    allow.await.unwrap();
-    assert_eq!(consents.of("JDoe", &first), [allowed("wiki")]);
-    assert_eq!(consents.of("jdoe", &next), []);
-    let allow = consents.allow("jdoe", &next, allowed("notes"));
-    allow.await.unwrap();
-    assert_eq!(consents.of("jdoe", &next), [allowed("notes")]);
-    assert_eq!(consents.of("jdoe", &first), []);
+    consents
+        .allow(&UserName::from_stored("jdoe"), &first, allowed("wiki"))
+        .await
+        .unwrap();
+    assert_eq!(
+        consents.of(&UserName::from_stored("JDoe"), &first),
+        [allowed("wiki")]
+    );
+    assert_eq!(consents.of(&UserName::from_stored("jdoe"), &next), []);
+    consents
+        .allow(&UserName::from_stored("jdoe"), &next, allowed("notes"))
+        .await
+        .unwrap();
+    assert_eq!(
+        consents.of(&UserName::from_stored("jdoe"), &next),
+        [allowed("notes")]
+    );
+    assert_eq!(consents.of(&UserName::from_stored("jdoe"), &first), []);
 }
 
 #[tokio::test]

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use castor_authn::{AccountDetails, Authenticator, BoxFuture, Credential, Rejection, Verdict};
 use castor_cluster::tickets::Look;
 use castor_proto::delta::DestroyReason;
-use castor_proto::ticket::{Principal, TicketKind};
+use castor_proto::ticket::TicketKind;
+use castor_user::{AccountId, UserName};
 
 use super::application::{NOTES, Stage, carried, definitions, granted, refused, request, text};
 use crate::factors::{CASUSER, passkeys};
@@ -97,11 +98,17 @@ impl Directory {
         let Some(mail) = mail.filter(|_| name == "dora") else {
             return Verdict::Rejected(Rejection::UnknownUser);
         };
-        let person = Principal {
-            id: "dora".to_owned(),
-            attributes: vec![("mail".to_owned(), vec![mail.to_owned()])],
+        let person = castor_user::Account {
+            name: UserName::from_stored("dora"),
+            attributes: vec![("mail".to_owned(), vec![mail.to_owned()])].into(),
         };
-        Verdict::Accepted(person, AccountDetails::default())
+        Verdict::Accepted(
+            person,
+            AccountDetails {
+                identity: AccountId::NotSupported,
+                ..AccountDetails::default()
+            },
+        )
     }
 }
 

@@ -6,6 +6,7 @@ use castor_saml::binding::{Kind, redirect};
 use castor_saml::message::AuthnRequest;
 use castor_saml::namespace::{ASSERTION, PROTOCOL};
 use castor_saml::xml::{Draft, Element};
+use castor_user::User;
 
 use super::application::{REDIRECT_SSO, Stage, WIKI, in_seconds, metadata, now, sent, url};
 use super::fields::{PERSISTENT, TRANSIENT, answer_to, answered, name_id, refusal, request};
@@ -185,10 +186,10 @@ async fn a_trial_warns_of_an_unencrypted_assertion() {
     let stage = Stage::of(&metadata, fields, vec![]).await;
     let node = &stage.cluster.nodes[0];
     let (config, service) = (node.sso.config.load(), node.sso.services.by_id(90).unwrap());
-    let user = Principal {
+    let user = User::decode(Principal {
         id: "ada".to_owned(),
         attributes: Vec::new(),
-    };
+    });
     let trial = node.saml.try_visit(&config, now(), &service, WIKI, &user);
     let warning = trial.unwrap().unwrap().warning.unwrap();
     assert!(

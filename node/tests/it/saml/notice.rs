@@ -1,8 +1,8 @@
 //! What people are told before an application learns something about them.
 
-use castor_authn::Identity;
 use castor_saml::message::AuthnRequest;
 use castor_saml::namespace::ASSERTION;
+use castor_user::{AccountId, UserName};
 
 use super::application::{REDIRECT_SSO, Stage, WIKI, metadata, own_key, redirected, sent};
 use super::fields::request;
@@ -115,7 +115,7 @@ async fn a_person_is_told_once_and_again_when_a_name_is_added() {
         &stage.visit(&mut Browser::new(), &request()).await
     ));
     let consents = stage.cluster.nodes[0].sso.consents.as_ref().unwrap();
-    let kept = consents.of("casuser", &Identity::Untold);
+    let kept = consents.of(&UserName::from_stored("casuser"), &AccountId::Unknown);
     assert!(
         kept[0].attributes.iter().eq(["mail", "memberOf"]),
         "{kept:?}"

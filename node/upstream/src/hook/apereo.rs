@@ -28,7 +28,10 @@ pub(super) fn url(protocol: HookProtocol, base: &str, question: Question<'_>) ->
         HookProtocol::ApereoInterrupt | HookProtocol::Castor => question.resumed.is_none(),
     };
     let separator = if base.contains('?') { '&' } else { '?' };
-    let mut url = format!("{base}{separator}username={}", encode(&question.user.id));
+    let mut url = format!(
+        "{base}{separator}username={}",
+        encode(question.user.name.as_str())
+    );
     if protocol == HookProtocol::ApereoInterrupt {
         let pattern = question.service.map(|one| one.service_id.as_str());
         for (name, value) in [

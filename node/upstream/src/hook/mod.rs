@@ -16,9 +16,9 @@ use castor_config::types::HookProtocol;
 use castor_config::upstream::is_protected;
 use castor_config::value::Secret;
 use castor_ops::outbound::{CallError, Outbound, OutboundRequest, Posted, Purpose, Reach, Target};
-use castor_proto::ticket::Principal;
 use castor_services::RegisteredService;
-use castor_services::authentication::{Authentication, AuthenticationMut, Method, is_mark};
+use castor_services::hook_attributes::add_hook_attribute;
+use castor_user::{LoginMethod, UpstreamLogin, User};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -47,7 +47,7 @@ pub struct Question<'a> {
     /// Why it is called.
     pub event: Event,
     /// The user, with the marks of the login.
-    pub user: &'a Principal,
+    pub user: &'a User,
     /// The source of the account.
     pub handler: &'a str,
     /// What the service calls itself.
@@ -229,17 +229,13 @@ pub async fn call(
 }
 
 /// Adds the attributes that `hook.attributes` permits. Without `given`, they are unknown.
-pub fn add_attributes(
-    hook: &Hook,
-    user: &mut Principal,
-    given: Option<&BTreeMap<String, Vec<String>>>,
-) {
+pub fn add_attributes(hook: &Hook, user: &mut User, given: Option<&BTreeMap<String, Vec<String>>>) {
     for name in &hook.attributes {
         let values = given.map(|given| {
             let found = given.iter().find(|(one, _)| one.eq_ignore_ascii_case(name));
             found.map_or(&[][..], |(_, values)| values.as_slice())
         });
-        AuthenticationMut::of(user).add_hook_attribute(name, values);
+        add_hook_attribute(user, name, values);
     }
 }
 
@@ -252,20 +248,23 @@ impl Verdict {
 
 impl Question<'_> {
     fn to_json(self) -> Value {
-        let login = Authentication::of(self.user);
-        let own = self
-            .user
-            .attributes
-            .iter()
-            .filter(|(name, _)| !is_mark(name));
+        let login = &self.user.login;
+        let of_idp = login.upstream().map(UpstreamLogin::to_attributes);
+        let own = self.user.attributes.iter().chain(of_idp.iter().flatten());
         let attributes: Map<String, Value> = own
             .map(|(name, values)| (name.clone(), json!(values)))
             .collect();
-        let unknown: Vec<&str> = login.unknown_attributes().collect();
-        let method = match login.method() {
-            Method::Password => "password",
-            Method::Passkey => "passkey",
-            Method::Upstream(_) => "idp",
+        let unknown: Vec<&str> = self
+            .user
+            .attributes
+            .unknown()
+            .iter()
+            .map(|one| one.name.as_str())
+            .collect();
+        let method = match &login.method {
+            LoginMethod::Password => "password",
+            LoginMethod::Passkey { .. } => "passkey",
+            LoginMethod::Upstream(_) => "idp",
         };
         let service = self.service_url.map(|url| {
             json!({ "url": url, "id": self.service.map(|one| one.id), "name": self.service.map(|one| &one.name) })
@@ -276,8 +275,8 @@ impl Question<'_> {
             "test": self.request_id.is_none(),
             "request_id": self.request_id,
             "user": {
-                "name": self.user.id,
-                "id": login.account_id(),
+                "name": self.user.name,
+                "id": login.account_id.id(),
                 "attributes": attributes,
                 "unknown_attributes": unknown,
             },

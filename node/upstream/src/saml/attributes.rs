@@ -2,8 +2,8 @@
 
 use castor_saml::message::SignedIn;
 use castor_saml::metadata::RemoteProvider;
-use castor_services::attributes::Attributes;
 use castor_services::official::{is_same, is_scoped};
+use castor_user::attributes::Attributes;
 
 use crate::identity::scope_of;
 use crate::provider::Provider;

@@ -155,12 +155,21 @@ fn a_domain_is_dropped_only_if_all_directories_drop_it() {
     let filter = "cas.authn.ldap[0].search-filter=(uid={user})\n";
     let (import, _) = with(&format!("{filter}{PATTERN}(.+)@example\\\\.edu\n"));
     let config = loaded(&import.toml("cas.properties"));
-    assert_eq!(config.authn.user_name("ada@example.edu"), "ada");
-    assert_eq!(config.authn.user_name("ada@other.edu"), "ada@other.edu");
+    assert_eq!(
+        config.authn.parse_typed_name("ada@example.edu").as_str(),
+        "ada"
+    );
+    assert_eq!(
+        config.authn.parse_typed_name("ada@other.edu").as_str(),
+        "ada@other.edu"
+    );
 
     let (import, _) = with(&format!("{filter}{PATTERN}(.+)@.+\n"));
     let config = loaded(&import.toml("cas.properties"));
-    assert_eq!(config.authn.user_name("ada@example.edu"), "ada@example.edu");
+    assert_eq!(
+        config.authn.parse_typed_name("ada@example.edu").as_str(),
+        "ada@example.edu"
+    );
     assert!(row(&import, "pattern").matters());
 
     let other =

@@ -14,7 +14,6 @@ use crate::admin::sessions::{Ended, Filter, Pick, Session};
 use castor_api::sessions::{Ended as Answer, Session as Shown, Sessions, Visited};
 use castor_cluster::tickets::Offline;
 use castor_ops::audit::{self, Action};
-use castor_services::authentication::{Authentication, is_hidden};
 use castor_util::clock;
 
 pub(in crate::admin) async fn list(
@@ -107,7 +106,7 @@ fn shown<S>(session: &Session, handle: &Handle, services: S) -> Shown<S> {
     let (ring, when) = (handle.keyring(), |ms| clock::stamp(handle.date(ms)));
     Shown {
         handle: handle_of(&ring, &session.entry.key),
-        user: session.tgt.principal.id.clone(),
+        user: session.tgt.principal.name.to_string(),
         address: session.tgt.client_address.clone(),
         authenticated: when(session.tgt.authenticated_at),
         last_used: when(session.entry.last_used),
@@ -115,9 +114,7 @@ fn shown<S>(session: &Session, handle: &Handle, services: S) -> Shown<S> {
         remember_me: session.tgt.remember_me,
         services,
         offline: Offline::of(&session.body.fields).map(|offline| offline.application),
-        provider: Authentication::of(&session.tgt.principal)
-            .provider()
-            .map(str::to_owned),
+        provider: session.tgt.principal.login.provider().map(str::to_owned),
         handler: None,
         attributes: None,
     }
@@ -129,8 +126,8 @@ fn details(session: &Session, handle: &Handle) -> Shown<Vec<Visited>> {
         url: audit::masked(&visited.url),
         last_ticket: clock::stamp(handle.date(visited.stamp)),
     });
-    let attributes = session.tgt.principal.attributes.iter();
-    let attributes = attributes.filter(|(name, _)| !is_hidden(name));
+    let attributes = session.tgt.principal.releasable_attributes();
+    let attributes = attributes.iter();
     Shown {
         handler: Some(session.tgt.handler.clone()),
         attributes: Some(attributes.map(|(name, _)| name.clone()).collect()),

@@ -1,10 +1,77 @@
-//! The limits of a setup that an operator should know, and that are no faults.
+//! What `castor doctor` reports about accounts.
 
-use castor_config::Config;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use castor_config::upstream::Account;
-use castor_proto::ticket::Principal;
+use castor_config::{Config, Operator};
 use castor_services::Registry;
 use castor_services::oidc::{Grant, Subject};
+use castor_user::User;
+
+use crate::admin::Admin;
+use crate::admin::sessions::{Filter, Pick};
+
+/// The search for name conflicts is limited in sessions, time and results.
+const SESSIONS_MAX: usize = 100;
+const SEARCH_TIME: Duration = Duration::from_secs(2);
+const CONFLICTS_MAX: usize = 10;
+
+/// Looks up the names of logged conflicts, of operators and of the most recent sessions in all sources.
+pub(super) async fn find_name_conflicts(admin: &Admin) -> BTreeMap<String, Vec<String>> {
+    let mut conflicts = BTreeMap::new();
+    let Some(chain) = admin
+        .chain
+        .as_ref()
+        .filter(|chain| chain.handlers().len() > 1)
+    else {
+        return conflicts;
+    };
+    let logged = chain.recent_conflicts().into_iter();
+    let mut names: Vec<(String, _)> = logged
+        .map(|(user, source)| (user.into(), Some(source)))
+        .collect();
+    let config = admin.config.load_full();
+    let console = &config.console;
+    for entry in [&console.admins, &console.viewers, &console.help_desk]
+        .into_iter()
+        .flatten()
+    {
+        if let Operator::Named(name) = entry {
+            names.push((name.clone(), None));
+        }
+    }
+    let recent = Filter {
+        limit: Some(SESSIONS_MAX),
+        ..Filter::default()
+    };
+    if let Ok(found) = admin.find_sessions(&recent, Pick::LastUsed).await {
+        names.extend(found.sessions.into_iter().map(|one| {
+            (
+                one.tgt.principal.name.into(),
+                chain.handler(&one.tgt.handler),
+            )
+        }));
+    }
+    let search = async {
+        for (name, login_source) in names {
+            let mut sources = chain.find_sources(&name, None).await;
+            // Only the login shows that a source which cannot be searched has the name.
+            sources.extend(
+                chain
+                    .handlers()
+                    .iter()
+                    .filter(|one| Some(one.name()) == login_source && !one.finds_names())
+                    .map(|one| one.name()),
+            );
+            if sources.len() > 1 && conflicts.len() < CONFLICTS_MAX {
+                conflicts.insert(name, sources.into_iter().map(str::to_owned).collect());
+            }
+        }
+    };
+    let _ = tokio::time::timeout(SEARCH_TIME, search).await;
+    conflicts
+}
 
 /// The directories and the REST service that find a user only with the password.
 pub(super) fn unchecked_directories(config: &Config) -> Vec<String> {
@@ -36,7 +103,7 @@ pub(super) fn unchecked_providers(config: &Config) -> Vec<String> {
 
 /// The OIDC clients whose `sub` is the user name.
 pub(super) fn clients_with_names(services: &Registry) -> Vec<String> {
-    let (snapshot, nobody) = (services.snapshot(), Principal::default());
+    let (snapshot, nobody) = (services.snapshot(), User::default());
     let by_name = snapshot
         .iter()
         .filter(|service| !service.username.lacks_source(&nobody));

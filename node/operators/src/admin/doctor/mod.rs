@@ -428,8 +428,14 @@ fn room(folder: &Path) -> Option<u64> {
 
 /// `GET /admin/v1/doctor`.
 pub(super) async fn picture(State(admin): State<Admin>) -> Response {
+    // The console shows the rest on each refresh, which must not search the directories.
+    let name_conflicts = accounts::find_name_conflicts(&admin).await;
     match admin.picture().await {
-        Ok(Some(picture)) => Json(picture).into_response(),
+        Ok(Some(picture)) => Json(Picture {
+            name_conflicts,
+            ..picture
+        })
+        .into_response(),
         Ok(None) => refusal(StatusCode::NOT_FOUND, "this node has no diagnostic data"),
         Err(hindrance) => hindrance.answer(),
     }

@@ -311,7 +311,7 @@ pub(super) fn attributes(request: &SignedInRequest, chosen: &[String]) -> Vec<St
     let config = request.site.sso.config.load();
     let own = request.session.tgt.principal.attributes.iter();
     let own = own.map(|(name, _)| name.clone());
-    let own = own.filter(|name| !castor_services::authentication::is_hidden(name));
+
     let upstreams = config.authn.upstream.0.iter();
     let own = own.chain(upstreams.flat_map(|one| one.attributes.values().cloned()));
     let directories = config.authn.ldap.0.iter();

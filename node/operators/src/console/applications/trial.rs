@@ -166,7 +166,8 @@ impl Trial {
     async fn look_up(&self, request: &SignedInRequest, url: &str) -> Option<TrialPerson> {
         let name = Some(&self.person).filter(|name| !name.is_empty())?;
         let config = request.site.sso.config.load_full();
-        let meant = config.authn.user_name(name);
+        let meant = config.authn.parse_typed_name(name);
+        let meant = meant.as_str();
         let known = request.site.sso.authn.look_up(meant).await;
         let what = format!("{name} for {url}: in the console");
         request
@@ -175,7 +176,7 @@ impl Trial {
             .record(&request.actor(), Action::AttributesShown, what);
         Some(TrialPerson {
             name: name.clone(),
-            known,
+            known: known.map(|(account, handler)| (account.into(), handler)),
             address: self.address.parse().ok(),
             factors: config.factors.clone(),
         })

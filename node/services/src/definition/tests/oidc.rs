@@ -2,6 +2,7 @@
 
 use castor_oidc::claims::{Names, Shape};
 use castor_signing::KeyKind;
+use castor_user::UserName;
 use serde_json::{Value as Json, json as value};
 
 use super::*;
@@ -311,7 +312,7 @@ fn pairwise_names_are_those_of_apereo() {
         "persistentIdGenerator": {"@class": "org.apereo.cas.authentication.principal.OidcPairwisePersistentIdGenerator",
         "salt": "cpaOl1pwGZ439!!"}}"#;
     let mut casuser = person();
-    casuser.id = "casuser".to_owned();
+    casuser.name = UserName::from_stored("casuser");
     let subject = |uri: &str, extra: &str| {
         let service = client(uri, &format!("{provider}{extra}"));
         assert!(!service.document.to_string().contains("cpaOl1pwGZ439"));

@@ -1,6 +1,7 @@
 //! Definitions of SAML 2 service providers, as Apereo CAS's users have them.
 
 use castor_saml::encryption::Cipher;
+use castor_user::UserName;
 
 use super::*;
 use crate::factors::Factor;
@@ -91,7 +92,7 @@ fn a_federation_has_its_own_release_policies() {
     let service = read_saml(&extra);
     let service = service.0.unwrap_or_else(|| panic!("{:?}", service.1));
     let mut principal = person();
-    principal.id = "casuser".to_owned();
+    principal.name = UserName::from_stored("casuser");
     let names = |entity: &str| {
         let released = service.release(&principal, entity).unwrap().attributes;
         let one = |(name, mut values): (String, Vec<String>)| (name, values.remove(0));

@@ -33,6 +33,7 @@ use super::{Factors, Shown};
 use castor_config::Config;
 use castor_ops::audit::Action;
 use castor_services::factors::Factor;
+use castor_user::UserName;
 use castor_util::clock::Rng;
 use castor_util::words::hexadecimal;
 
@@ -134,7 +135,7 @@ pub struct Asking<'a> {
     /// The host that the browser has asked.
     pub host: Option<&'a str>,
     /// The person, as the session names them.
-    pub person: &'a str,
+    pub person: &'a UserName,
     /// What the person has registered.
     pub record: &'a Record,
     /// What the answer has to fit.

@@ -2,26 +2,24 @@
 
 use std::time::Duration;
 
-use castor_proto::ticket::Principal;
 use tokio::time::timeout;
 
 use super::Denial;
 use crate::sign_in::Sso;
 use crate::sign_in::hand_back::Dependency;
 use crate::sign_in::request::RequestContext;
-use castor_authn::{AccountState, Admitted, Identity};
+use castor_authn::{AccountState, Admitted};
 use castor_cluster::tickets::Session;
-use castor_services::authentication::{
-    Authentication, AuthenticationMut, Unknown, UnknownCause, is_mark,
-};
-use castor_services::{attributes, rules};
+use castor_services::rules;
+use castor_user::attributes;
+use castor_user::{AccountId, UnknownAttribute, UnknownCause, User};
 
 /// How long a check waits for a source if it can do without.
 pub(super) const OPTIONAL_CHECK: Duration = Duration::from_secs(1);
 
 /// The user of an account: its attributes, its stable id, and which attributes are unknown.
-pub fn to_principal(account: Admitted) -> Principal {
-    let mut user = account.principal;
+pub fn to_principal(account: Admitted) -> User {
+    let mut user = User::from(account.principal);
     let mut unknown = Vec::new();
     for source in &account.without {
         let cause = if source.is_truncated {
@@ -30,9 +28,9 @@ pub fn to_principal(account: Admitted) -> Principal {
             UnknownCause::SourceDown
         };
         let any = if source.changes_values {
-            Unknown::ALL
+            UnknownAttribute::ALL
         } else {
-            Unknown::ABSENT
+            UnknownAttribute::ABSENT
         };
         let could_set = |name: &&str| {
             source.changes_values
@@ -47,24 +45,18 @@ pub fn to_principal(account: Admitted) -> Principal {
         unknown.extend(
             listed
                 .chain(source.attributes.is_empty().then_some(any))
-                .map(|name| Unknown::new(name, cause)),
+                .map(|name| UnknownAttribute::new(name, cause)),
         );
     }
-    let mut marks = AuthenticationMut::of(&mut user);
-    marks.clear();
-    match &account.details.identity {
-        Identity::Id(id) => marks.set_account_id(id),
-        Identity::Name => marks.set_account_id(""),
-        Identity::Untold => {}
-    }
+    user.login.account_id = account.details.identity;
     for attribute in unknown {
-        marks.add_unknown(attribute);
+        user.attributes.add_unknown(attribute);
     }
     user
 }
 
 /// Removes the attributes that do not fit into a session, after all rules have seen them.
-pub fn fit_into_session(sso: &Sso, user: &mut Principal) {
+pub fn fit_into_session(sso: &Sso, user: &mut User) {
     let (config, services) = (sso.config.load(), sso.services.snapshot());
     let of_services = services.iter().flat_map(|service| service.conditions());
     rules::fit_into_session(user, rules::conditions_of(&config).chain(of_services));
@@ -73,15 +65,15 @@ pub fn fit_into_session(sso: &Sso, user: &mut Principal) {
 /// The account of a user who has logged in before; `None` if its source can never be asked, so that the login stands.
 pub(super) async fn check_account(
     context: &RequestContext<'_>,
-    user: &Principal,
+    user: &User,
     handler: &str,
 ) -> Result<Option<Admitted>, Denial> {
     if context.has_failed(Dependency::Account) {
         return Err(Denial::SourceDown);
     }
-    match context.sso.authn.check_account(&user.id, handler).await {
+    match context.sso.authn.check_account(&user.name, handler).await {
         AccountState::Active(account) => match account.details.identity.id() {
-            Some(id) if Authentication::of(user).is_other_account(id) => Err(Denial::OtherOwner),
+            Some(id) if user.login.account_id.conflicts_with(id) => Err(Denial::OtherOwner),
             _ => Ok(Some(*account)),
         },
         AccountState::Ended(rejection) => Err(Denial::AccountEnded(rejection)),
@@ -111,10 +103,8 @@ pub(super) async fn reload_attributes(
         return Ok(false);
     };
     let is_incomplete = has_silent_source(&account);
-    let mut user = to_principal(account);
-    AuthenticationMut::of(&mut user).inherit(Authentication::of(&session.tgt.principal));
-    fit_into_session(context.sso, &mut user);
-    session.tgt.principal.attributes = user.attributes;
+    session.tgt.principal.refresh(to_principal(account));
+    fit_into_session(context.sso, &mut session.tgt.principal);
     Ok(is_incomplete)
 }
 
@@ -127,9 +117,7 @@ async fn load_account(
         return Ok(None);
     };
     // Without the id, these may be the attributes of the next owner of the name.
-    if account.details.identity == Identity::Untold
-        && Authentication::of(user).account_id().is_some()
-    {
+    if account.details.identity == AccountId::Unknown && user.login.account_id.id().is_some() {
         return Err(Denial::SourceDown);
     }
     let account = context.sso.authn.add_attributes(account).await;
@@ -140,9 +128,9 @@ async fn load_account(
 }
 
 /// Whether two records of a user agree, apart from what the login has added.
-pub(super) fn has_same_attributes(one: &Principal, other: &Principal) -> bool {
-    let is_in = |user: &Principal, all: &Principal| {
-        let mut own = user.attributes.iter().filter(|(name, _)| !is_mark(name));
+pub(super) fn has_same_attributes(one: &User, other: &User) -> bool {
+    let is_in = |user: &User, all: &User| {
+        let mut own = user.attributes.iter();
         own.all(|(name, values)| attributes::get(&all.attributes, name) == Some(values))
     };
     is_in(one, other) && is_in(other, one)
@@ -154,10 +142,10 @@ fn has_silent_source(account: &Admitted) -> bool {
 
 impl RequestContext<'_> {
     /// The stable id of a user. The name is looked up only if the login did not record one.
-    pub async fn identify(&self, user: &Principal) -> Identity {
-        match Authentication::of(user).account_id() {
-            Some(id) => Identity::Id(id.to_owned()),
-            None => self.sso.authn.identify(&user.id).await,
+    pub async fn identify(&self, user: &User) -> AccountId {
+        match user.login.account_id.id() {
+            Some(id) => AccountId::Known(id.to_owned()),
+            None => self.sso.authn.identify(&user.name).await,
         }
     }
 }

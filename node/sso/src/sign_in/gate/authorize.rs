@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::{Principal, TicketKey};
+use castor_proto::ticket::TicketKey;
 
 use super::Denial;
 use super::hook::has_missed_hook;
@@ -13,10 +13,10 @@ use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
 use castor_services::RegisteredService;
 use castor_services::access::Access;
-use castor_services::authentication::authenticated_at;
 use castor_services::participation::{Participation, SessionFacts};
 use castor_services::trial::describe_rule;
 use castor_services::user_view::UserView;
+use castor_user::User;
 
 /// What a session is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Authorized<'_> {
 
     /// The ticket time of the authentication; `None` if the IdP did not say it.
     pub fn authenticated_at(&self) -> Option<WallMs> {
-        authenticated_at(&self.session.tgt)
+        self.session.tgt.authentication_time()
     }
 
     /// The same for formats that must have a time. If it is unknown, this is the time of the login at Castor.
@@ -79,7 +79,7 @@ pub(super) fn authorize<'a>(
     purpose: Purpose,
 ) -> Result<Authorized<'a>, Denial> {
     let now = context.client.arrived_at;
-    let check = |session: &Session, user: &Principal| {
+    let check = |session: &Session, user: &User| {
         check_access(context, &service, user, &session.tgt.handler)
     };
     match purpose {
@@ -111,7 +111,7 @@ pub(super) fn authorize<'a>(
 pub(super) fn check_access(
     context: &RequestContext<'_>,
     service: &RegisteredService,
-    user: &Principal,
+    user: &User,
     handler: &str,
 ) -> Result<(), Denial> {
     let refused = || Denial::AccessRefused(describe_rule(service, user, handler));
@@ -145,7 +145,7 @@ pub(in crate::sign_in) fn accepts_session(
     !has_missed_hook(context, &session.tgt.principal)
         && service.takes_session(&SessionFacts {
             principal: &session.tgt.principal,
-            authenticated_at: authenticated_at(&session.tgt).unwrap_or(0),
+            authenticated_at: session.tgt.authentication_time().unwrap_or(0),
             last_used: match service.participation {
                 Participation::Always => session.last_used,
                 _ => tickets.last_ticket(session),

@@ -1,7 +1,7 @@
 //! Creates sessions, for browsers, programs and `offline_access`, and enforces the limit on sessions for each user.
 
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::{Principal, TicketId};
+use castor_proto::ticket::TicketId;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -13,12 +13,12 @@ use crate::sign_in::request::RequestContext;
 use crate::slo::{Reason, SessionEnd, Slo};
 use castor_cluster::tickets::{Earlier, Look, Session, SessionStart, TicketError, Tickets};
 use castor_ops::audit::{Action, Audit, Event};
-use castor_services::authentication::{Authentication, AuthenticationMut, is_same_user};
 use castor_services::definition::Lifetimes;
+use castor_user::{User, UserName};
 
 /// A user who has passed every step of a login.
 pub(in crate::sign_in) struct NewSession {
-    pub(in crate::sign_in) principal: Principal,
+    pub(in crate::sign_in) principal: User,
     pub(in crate::sign_in) handler: &'static str,
     pub(in crate::sign_in) start: LoginStart,
     /// Whether this very request has asked the source of the account. After a page it has not.
@@ -52,9 +52,9 @@ pub(in crate::sign_in) async fn create_session(
     replaces: Option<&Session>,
     at: Option<Destination<'_>>,
 ) -> Result<CreatedSession, Denial> {
-    let who = new.principal.id.clone();
+    let who = new.principal.name.clone();
     // Only a session of the same user counts for the limit.
-    let replaces = replaces.filter(|old| is_same_user(&old.tgt.principal, &new.principal));
+    let replaces = replaces.filter(|old| old.tgt.principal.is_same_account(&new.principal));
     let start = new.start;
     if new.is_account_checked {
         check_revocation(context, &who, start)?;
@@ -91,7 +91,7 @@ pub(in crate::sign_in) async fn create_session(
 /// Checks that a login has not been revoked, and records a refusal.
 pub(in crate::sign_in) fn check_revocation(
     context: &RequestContext<'_>,
-    user: &str,
+    user: &UserName,
     start: LoginStart,
 ) -> Result<(), Denial> {
     start
@@ -103,7 +103,7 @@ pub(in crate::sign_in) fn check_revocation(
 /// A step-up goes on during an outage, as its session does.
 pub(in crate::sign_in) async fn recheck_account(
     context: &RequestContext<'_>,
-    user: &Principal,
+    user: &User,
     handler: &str,
     start: LoginStart,
     is_step_up: bool,
@@ -118,44 +118,41 @@ pub(in crate::sign_in) async fn recheck_account(
     };
     result
         .and_then(|account| {
-            let current = account.and_then(|account| account.details.password);
-            if start
-                .password
-                .zip(current)
-                .is_some_and(|(old, new)| old != new)
-            {
+            if account.is_some_and(|account| {
+                start.has_other_password(&context.sso.replica, &account.details)
+            }) {
                 return Err(Denial::LoginRevoked);
             }
-            start.check(&context.sso.replica, &user.id)
+            start.check(&context.sso.replica, &user.name)
         })
-        .inspect_err(|denial| audit_denial(context, &user.id, None, denial))
+        .inspect_err(|denial| audit_denial(context, &user.name, None, denial))
 }
 
-fn audit_denial(context: &RequestContext<'_>, user: &str, service: Option<&str>, denial: &Denial) {
+fn audit_denial(
+    context: &RequestContext<'_>,
+    user: &UserName,
+    service: Option<&str>,
+    denial: &Denial,
+) {
     context.audit_refusal(
         Action::TicketGrantingTicketNotCreated,
-        Some(user),
+        Some(user.as_str()),
         denial.to_string(),
         denial.why(service),
     );
 }
 
 /// Ends the sessions and tokens of the user who had this name before.
-async fn end_previous_owner(context: &RequestContext<'_>, user: &Principal) {
-    let Some(id) = Authentication::of(user).account_id() else {
+async fn end_previous_owner(context: &RequestContext<'_>, user: &User) {
+    let Some(id) = user.login.account_id.id() else {
         return;
     };
-    let is_foreign =
-        |session: &Session| Authentication::of(&session.tgt.principal).is_other_account(id);
-    let has_id = |session: &Session| {
-        Authentication::of(&session.tgt.principal)
-            .account_id()
-            .is_some()
-    };
+    let is_foreign = |session: &Session| session.tgt.principal.login.account_id.conflicts_with(id);
+    let has_id = |session: &Session| session.tgt.principal.login.account_id.id().is_some();
     let mut sessions = context
         .sso
         .tickets
-        .few_sessions_of(&user.id)
+        .few_sessions_of(&user.name)
         .filter(has_id)
         .peekable();
     // If the newest one is the user's own, its login has done this.
@@ -184,7 +181,7 @@ pub(in crate::sign_in) async fn end_other_session(
             let what = format!("{} {says}", session.id.masked());
             context.audit(
                 Action::TicketGrantingTicketDestroyed,
-                Some(&session.tgt.principal.id),
+                Some(session.tgt.principal.name.as_str()),
                 what,
             );
             context.sso.slo.tell(SessionEnd {
@@ -199,9 +196,9 @@ pub(in crate::sign_in) async fn end_other_session(
 }
 
 /// How many milliseconds the bypass code of a login has left. Nothing that the login opens may last longer.
-fn bypass_code_left(context: &RequestContext<'_>, user: &Principal) -> Option<WallMs> {
+fn bypass_code_left(context: &RequestContext<'_>, user: &User) -> Option<WallMs> {
     Some(
-        Authentication::of(user)
+        user.login
             .bypass_code_end()?
             .saturating_sub(context.sso.tickets.date_now())
             .max(1),
@@ -217,17 +214,17 @@ pub(super) async fn create_offline_session(
     life_ms: u64,
 ) -> Result<Session, TicketError> {
     let mut user = parent.tgt.principal.clone();
-    AuthenticationMut::of(&mut user).set_factor_time(factor_time(parent));
+    user.login.set_factor_time(factor_time(parent));
     let life_ms = life_ms.min(bypass_code_left(context, &user).unwrap_or(u64::MAX));
     let tickets = &context.sso.tickets;
     let session = tickets
         .go_offline(code, parent, user, client_id, life_ms)
         .await?;
-    let user = &session.tgt.principal.id;
+    let user = &session.tgt.principal.name;
     for _ in 0..tickets.end_oldest_offline(user, client_id).await {
         context.audit(
             Action::TokensRevoked,
-            Some(user),
+            Some(user.as_str()),
             format!("{client_id}: one offline session too many"),
         );
     }
@@ -241,7 +238,7 @@ async fn create_within_limit(
     at: Option<Destination<'_>>,
 ) -> Result<CreatedSession, TicketError> {
     let (tickets, replaces) = (&context.sso.tickets, replaces.map(Session::key));
-    if !tickets.has_room_for(&new.principal.id, replaces) {
+    if !tickets.has_room_for(new.principal.name.as_str(), replaces) {
         return Err(TicketError::TooMany);
     }
     let at = at.filter(|at| {
@@ -271,7 +268,7 @@ async fn create_within_limit(
     };
     context.audit(
         Action::TicketGrantingTicketCreated,
-        Some(&session.tgt.principal.id),
+        Some(session.tgt.principal.name.as_str()),
         session.id.masked(),
     );
     if end_too_many(context, &session, Look::AfterSignIn { replaces }).await {
@@ -287,8 +284,8 @@ pub(super) async fn end_too_many(
     session: &Session,
     look: Look,
 ) -> bool {
-    let person = &session.tgt.principal.id;
-    let excess = context.sso.tickets.too_many(person, look);
+    let person = &session.tgt.principal.name;
+    let excess = context.sso.tickets.too_many(person.as_str(), look);
     if excess.is_empty() {
         return false;
     }
@@ -351,7 +348,7 @@ impl Ender {
     fn record(&self, session: &Session, end: &SessionEnd) {
         self.audit.record(&Event {
             action: Action::TicketGrantingTicketDestroyed,
-            who: Some(session.tgt.principal.id.clone()),
+            who: Some(session.tgt.principal.name.to_string()),
             what: format!("{} was one session too many", session.id.masked()),
             client: end.by.client,
             request: end.by.request.clone(),

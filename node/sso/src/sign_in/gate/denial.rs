@@ -6,8 +6,8 @@ use crate::sign_in::request::ClientInfo;
 use castor_authn::Rejection;
 use castor_cluster::tickets::{Refusal, TicketError};
 use castor_ops::audit::{Reason, Why};
-use castor_services::authentication::UnknownCause;
 use castor_services::factors::Factor;
+use castor_user::UnknownCause;
 
 /// Most characters of the hook's text that a refusal keeps.
 const QUOTE_CHARS_MAX: usize = 200;

@@ -1,8 +1,8 @@
 //! The login hook: when it is called, and what its verdict does.
 //!
-//! A verdict is kept as marks of the user, so that validation never calls the hook. A session without the mark opens nothing.
+//! A verdict is kept among the login facts, so that validation never calls the hook. A session without it opens nothing.
 
-use castor_proto::ticket::{Principal, TicketKind};
+use castor_proto::ticket::TicketKind;
 use http::header::ACCEPT_LANGUAGE;
 use prometheus::{IntCounterVec, Opts, Registry};
 
@@ -12,8 +12,8 @@ use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
 use castor_ops::audit::Action;
 use castor_services::RegisteredService;
-use castor_services::authentication::{Authentication, AuthenticationMut, HookScope};
 use castor_upstream::hook::{self, Event, Interrupt, Question, Resumed, Verdict};
+use castor_user::{HookScope, User, UserName};
 use castor_util::boxed;
 
 /// What nodes announce that know the hook.
@@ -110,10 +110,10 @@ impl<'a> HookCall<'a> {
 /// The call that is still missing before a user may have a session, and then a ticket for `service`.
 pub(in crate::sign_in) fn next_hook_event(
     context: &RequestContext<'_>,
-    user: &Principal,
+    user: &User,
     service: Option<&RegisteredService>,
 ) -> Option<Event> {
-    let (config, login) = (context.sso.config.load(), Authentication::of(user));
+    let (config, login) = (context.sso.config.load(), &user.login);
     config.hook.url.as_ref()?;
     if !login.has_passed_hook(HookScope::Login) {
         return Some(Event::Login);
@@ -124,20 +124,20 @@ pub(in crate::sign_in) fn next_hook_event(
 }
 
 /// Whether there is a hook that has not seen this login, because the login is older or was at a node without the hook.
-pub(super) fn has_missed_hook(context: &RequestContext<'_>, user: &Principal) -> bool {
+pub(super) fn has_missed_hook(context: &RequestContext<'_>, user: &User) -> bool {
     next_hook_event(context, user, None).is_some()
 }
 
 /// Calls the hook for a user who has no session yet, and records a refusal. The user may need a second factor afterwards.
 pub(in crate::sign_in) async fn pass_hook(
     context: &RequestContext<'_>,
-    user: &mut Principal,
+    user: &mut User,
     call: HookCall<'_>,
 ) -> Result<(), HookStop> {
-    let factors = factors_digest(context, &user.id);
+    let factors = factors_digest(context, &user.name);
     let mut result = apply_verdict(context, user, call).await;
     // The factor of this login may have been removed.
-    if factors != factors_digest(context, &user.id) {
+    if factors != factors_digest(context, &user.name) {
         let cause = "the user's factors have changed during the call";
         result = Err(HookStop::Failed(cause.to_owned()));
     }
@@ -145,7 +145,7 @@ pub(in crate::sign_in) async fn pass_hook(
         let why = Denial::Hook(stop.clone()).why_for(context.client, call.service_url);
         context.audit_refusal(
             Action::TicketGrantingTicketNotCreated,
-            Some(&user.id),
+            Some(user.name.as_str()),
             stop.to_string(),
             why,
         );
@@ -155,7 +155,7 @@ pub(in crate::sign_in) async fn pass_hook(
 /// Changes with the user's factors, also if a reset is followed by a new one of the same kind. `None` if they cannot be read.
 pub(in crate::sign_in) fn factors_digest(
     context: &RequestContext<'_>,
-    user: &str,
+    user: &UserName,
 ) -> Option<String> {
     match context.sso.factors.as_ref() {
         Some(factors) => factors.of(user).ok().map(|record| record.mark()),
@@ -183,7 +183,7 @@ fn has_visited(
     let Some(user) = tickets.stored_principal(session.key()) else {
         return false;
     };
-    let login = Authentication::of(&user);
+    let login = &user.login;
     let verified = login.factor_time().unwrap_or(session.created);
     let is_old_at = |time: u64| config.factors.are_old(time.saturating_sub(verified));
     let has_expired = login.has_factor_or_waiver() && is_old_at(tickets.now());
@@ -202,12 +202,12 @@ fn has_visited(
 /// Calls the hook before such a ticket. The caller records a refusal.
 pub(super) async fn check_first_ticket(
     context: &RequestContext<'_>,
-    user: &Principal,
+    user: &User,
     call: HookCall<'_>,
 ) -> Result<(), HookStop> {
     let mut user = user.clone();
     apply_verdict(context, &mut user, call).await?;
-    let login = Authentication::of(&user);
+    let login = &user.login;
     let is_required = login.needs_factor_by_hook(call.service.map(|service| service.id));
     match is_required && !context.missing_factors(call.service, &user).is_empty() {
         true => Err(HookStop::Factor),
@@ -218,7 +218,7 @@ pub(super) async fn check_first_ticket(
 #[boxed]
 async fn apply_verdict<'a>(
     context: &'a RequestContext<'_>,
-    user: &'a mut Principal,
+    user: &'a mut User,
     call: HookCall<'a>,
 ) -> Result<(), HookStop> {
     if context.has_failed(Dependency::Hook) || context.defer_for_hook().await {
@@ -266,7 +266,7 @@ async fn apply_verdict<'a>(
                 return Err(HookStop::Failed(error.to_string()));
             }
             let what = format!("continued without the optional login hook: {error}");
-            context.audit(Action::HookBypassed, Some(&user.id), what);
+            context.audit(Action::HookBypassed, Some(user.name.as_str()), what);
             (None, false)
         }
     };
@@ -280,6 +280,6 @@ async fn apply_verdict<'a>(
         hook::add_attributes(&config.hook, user, attributes.as_ref());
         fit_into_session(sso, user);
     }
-    AuthenticationMut::of(user).set_hook_passed(scope, requires_mfa);
+    user.login.set_hook_passed(scope, requires_mfa);
     Ok(())
 }

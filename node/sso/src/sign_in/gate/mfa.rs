@@ -5,7 +5,6 @@
 use std::borrow::Cow;
 
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::Principal;
 
 use super::KNOWN_AS;
 use crate::factors::record::FRESH_MS;
@@ -14,11 +13,11 @@ use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::Session;
 use castor_config::types::Cidr;
 use castor_services::RegisteredService;
-use castor_services::authentication::{Authentication, AuthenticationMut};
 use castor_services::duo::FailureMode;
 use castor_services::factor_policy::{Demand, Entry, FactorPolicy, Why, general, is_satisfied};
 use castor_services::factors::Factor;
 use castor_services::rules::is_selected;
+use castor_user::{LoginMethod, User, UserName};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -29,9 +28,7 @@ pub(in crate::sign_in) fn factor_time(session: &Session) -> WallMs {
     } else {
         session.created
     };
-    Authentication::of(&session.tgt.principal)
-        .factor_time()
-        .unwrap_or(usual)
+    session.tgt.principal.login.factor_time().unwrap_or(usual)
 }
 
 /// Removes the factors that are older than `factors.counts_for` at the time `at`.
@@ -48,7 +45,7 @@ pub(super) fn expire_factors(
     }
     // An older node knows only the start of the session, or no age at all. It would send the user back to the service.
     let (login, is_known) = (
-        Authentication::of(&session.tgt.principal),
+        &session.tgt.principal.login,
         tickets.is_read_by_all(KNOWN_AS),
     );
     let has_old_passkey = is_known && login.has_current_passkey();
@@ -58,10 +55,10 @@ pub(super) fn expire_factors(
             false => is_old(session.created) && tickets.is_read_by_all(tokens::KNOWN_AS),
         };
     if has_old_factor {
-        AuthenticationMut::of(&mut session.to_mut().tgt.principal).forget_factor();
+        session.to_mut().tgt.principal.login.forget_factor();
     }
     if has_old_passkey {
-        AuthenticationMut::of(&mut session.to_mut().tgt.principal).expire_passkey();
+        session.to_mut().tgt.principal.login.method = LoginMethod::Passkey { is_expired: true };
     }
 }
 
@@ -70,14 +67,14 @@ impl RequestContext<'_> {
     pub(in crate::sign_in) fn missing_factors(
         &self,
         registered: Option<&RegisteredService>,
-        principal: &Principal,
+        principal: &User,
     ) -> Vec<Factor> {
         let none = FactorPolicy::default();
         let policy = registered.map_or(&none, |registered| &registered.factors);
         let config = self.sso.config.load();
         let entry = Entry {
             now: self.arrival_date(),
-            is_exempt: Authentication::of(principal).is_exempt(),
+            is_exempt: principal.login.is_exempt,
             protocol: self
                 .client
                 .program
@@ -85,16 +82,16 @@ impl RequestContext<'_> {
         };
         let mut rule = general(&config.factors, principal, &entry);
         // An older node would take unknown attributes for absent ones, and skip an MFA trigger.
-        let is_misread = || {
-            Authentication::of(principal).lacks_source()
-                && !self.sso.tickets.is_read_by_all(KNOWN_AS)
-        };
-        if (policy.of_owners || is_misread()) && self.is_guarded(&principal.id) {
+        let is_misread =
+            || principal.attributes.lacks_source() && !self.sso.tickets.is_read_by_all(KNOWN_AS);
+        if (policy.of_owners || is_misread()) && self.is_guarded(&principal.name) {
             rule = Why::General;
         }
         let Demand { mut wanted, why } = policy.judge(principal, rule);
         if wanted.is_empty()
-            && Authentication::of(principal).needs_factor_by_hook(registered.map(|one| one.id))
+            && principal
+                .login
+                .needs_factor_by_hook(registered.map(|one| one.id))
         {
             wanted = Factor::ALL.to_vec();
         }
@@ -105,14 +102,12 @@ impl RequestContext<'_> {
         if wanted.contains(&Factor::Duo)
             && is_doubted
             && why != Why::Definition
-            && self.is_guarded(&principal.id)
+            && self.is_guarded(&principal.name)
         {
             wanted = own_among(&wanted);
         }
         let is_excused = wanted.contains(&Factor::Duo)
-            && registered.is_some_and(|registered| {
-                Authentication::of(principal).has_duo_waiver(registered.id)
-            })
+            && registered.is_some_and(|registered| principal.login.has_duo_waiver(registered.id))
             && self.opens_without_duo(registered);
         match is_excused || is_satisfied(principal, &wanted, policy) {
             true => Vec::new(),
@@ -150,31 +145,31 @@ impl RequestContext<'_> {
     }
 
     /// Whether a person has a factor, or a pass for one.
-    pub(in crate::sign_in) fn is_guarded(&self, person: &str) -> bool {
+    pub(in crate::sign_in) fn is_guarded(&self, person: &UserName) -> bool {
         let factors = self.sso.factors.as_ref();
         factors.is_some_and(|factors| factors.guard(person))
     }
 
     /// Records whether a user logs in from where `factors.demanded_of` does not apply.
-    pub(in crate::sign_in) fn mark_exemption(&self, user: &mut Principal) {
+    pub(in crate::sign_in) fn mark_exemption(&self, user: &mut User) {
         let is_exempt = self.is_exempt()
             && is_selected(&self.sso.config.load().factors.demanded_of, user).is_possible();
-        AuthenticationMut::of(user).set_exempt(is_exempt);
+        user.login.is_exempt = is_exempt;
     }
 
     /// The user of a session, without the exemptions that do not hold for this request of their browser or program.
     pub(in crate::sign_in) fn principal_for_request<'p>(
         &self,
-        principal: &'p Principal,
-    ) -> Cow<'p, Principal> {
-        let (login, mut user) = (Authentication::of(principal), Cow::Borrowed(principal));
+        principal: &'p User,
+    ) -> Cow<'p, User> {
+        let (login, mut user) = (&principal.login, Cow::Borrowed(principal));
         // Duo may be back.
         let lately = || self.sso.tickets.now().saturating_sub(FRESH_MS);
         if login.duo_waivers().any(|(_, time)| time < lately()) {
-            AuthenticationMut::of(user.to_mut()).expire_duo_waivers(lately());
+            user.to_mut().login.expire_duo_waivers(lately());
         }
-        if login.is_exempt() && !self.is_exempt() {
-            AuthenticationMut::of(user.to_mut()).set_exempt(false);
+        if login.is_exempt && !self.is_exempt() {
+            user.to_mut().login.is_exempt = false;
         }
         user
     }
@@ -187,7 +182,7 @@ impl RequestContext<'_> {
     }
 
     /// In how many whole days a person who has no factor will need one; `None` if there is nothing to say.
-    pub(in crate::sign_in) fn days_left(&self, principal: &Principal) -> Option<u64> {
+    pub(in crate::sign_in) fn days_left(&self, principal: &User) -> Option<u64> {
         let config = self.sso.config.load();
         let left = config.factors.begins_in(self.sso.tickets.date_now());
         // Duo enrols people itself.
@@ -195,7 +190,7 @@ impl RequestContext<'_> {
             && !self.has_duo()
             && is_selected(&config.factors.demanded_of, principal).is_certain();
         let record = self.sso.factors.as_ref().filter(|_| is_meant)?;
-        (!record.guard(&principal.id)).then_some(left / DAY_MS)
+        (!record.guard(&principal.name)).then_some(left / DAY_MS)
     }
 
     /// Whether this request comes from an exempt network, or from a program with an exempt protocol. Browsers can use several

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use castor_proto::ticket::{Principal, TicketId};
+use castor_proto::ticket::TicketId;
 
 use super::authorize::{Purpose, authorize, check_access};
 use super::hook::{HookCall, HookStop, has_missed_hook, next_hook_event, pass_hook};
@@ -15,11 +15,11 @@ use crate::sign_in::credentials::CredentialResult;
 use crate::sign_in::refused_factor;
 use crate::sign_in::request::RequestContext;
 use castor_ops::audit::{Action, Why};
-use castor_services::attributes::Attributes;
-use castor_services::authentication::{Authentication, AuthenticationMut, FactorProof, is_hidden};
 use castor_services::definition::Lifetimes;
 use castor_services::factors::{BY_DAY_PASS, Factor};
 use castor_upstream::hook::Event;
+use castor_user::attributes::Attributes;
+use castor_user::{FactorProof, User};
 use castor_util::boxed;
 
 /// What a program has sent.
@@ -52,7 +52,7 @@ pub enum ProgramLoginError {
 
 /// A program whose credentials are right.
 pub struct ProgramLogin {
-    pub(super) principal: Principal,
+    pub(super) principal: User,
     handler: &'static str,
     whose: Whose,
     start: LoginStart,
@@ -114,7 +114,7 @@ pub async fn log_in_program<'a>(
         (Whose::Others, Some(_)) => return Err(ProgramLoginError::Rejected),
         (Whose::Own, Some(code)) => {
             let proof = verify_code(context, &principal, code, service).await?;
-            AuthenticationMut::of(&mut principal).set_factor(Factor::Code.id(), proof);
+            principal.login.set_factor(Factor::Code.id(), proof);
         }
         (_, None) => {}
     }
@@ -131,7 +131,7 @@ pub async fn log_in_program<'a>(
 /// A denial looks like a wrong password, and an interrupt denies.
 async fn pass_login_hook(
     context: &RequestContext<'_>,
-    user: &mut Principal,
+    user: &mut User,
     handler: &str,
     service_url: Option<&str>,
 ) -> Result<(), ProgramLoginError> {
@@ -152,17 +152,17 @@ async fn pass_login_hook(
 
 async fn verify_code(
     context: &RequestContext<'_>,
-    user: &Principal,
+    user: &User,
     code: &str,
     service: Option<&str>,
 ) -> Result<FactorProof, ProgramLoginError> {
-    let (who, request) = (Some(user.id.as_str()), &context.client.request_id);
+    let (who, request) = (Some(user.name.as_str()), &context.client.request_id);
     let factors = context
         .sso
         .factors
         .as_ref()
         .ok_or(ProgramLoginError::Unavailable)?;
-    let record = factors.of(&user.id).map_err(|error| {
+    let record = factors.of(&user.name).map_err(|error| {
         tracing::warn!(%error, "a second factor cannot be checked");
         ProgramLoginError::Unavailable
     })?;
@@ -245,7 +245,7 @@ impl ProgramLogin {
             pass_hook(context, &mut login.principal, call).await?;
         }
         let access = check_access(context, to.service, &login.principal, login.handler);
-        access.map_err(|denial| to.audit_denial(context, &login.principal.id, denial))?;
+        access.map_err(|denial| to.audit_denial(context, login.principal.name.as_str(), denial))?;
         let created = create_session(
             context,
             login.into_new_session(to.service.lifetimes),
@@ -274,15 +274,15 @@ impl ProgramLogin {
     pub fn reveal(self, context: &RequestContext<'_>) -> Result<RevealedUser, Denial> {
         let mut user = self.principal;
         let has_unused_factor = self.whose != Whose::Others
-            && context.is_guarded(&user.id)
-            && !Authentication::of(&user).has_verified_factor();
+            && context.is_guarded(&user.name)
+            && !user.login.has_verified_factor();
         if has_unused_factor && !context.is_exempt()
             || !context.missing_factors(None, &user).is_empty()
         {
             let denial = Denial::FactorMissing(vec![Factor::Code]);
             context.audit_refusal(
                 Action::SecondFactorFailed,
-                Some(&user.id),
+                Some(user.name.as_str()),
                 format!("{denial}: /v1/users"),
                 denial
                     .why(None)
@@ -290,11 +290,11 @@ impl ProgramLogin {
             );
             return Err(denial);
         }
-        AuthenticationMut::of(&mut user).set_exempt(false);
-        user.attributes.retain(|(name, _)| !is_hidden(name));
+        user.login.is_exempt = false;
+
         Ok(RevealedUser {
-            name: user.id,
-            attributes: user.attributes,
+            name: user.name.to_string(),
+            attributes: user.releasable_attributes().into_owned(),
             handler: self.handler,
         })
     }

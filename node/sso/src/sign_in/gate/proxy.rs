@@ -12,7 +12,6 @@ use super::{Authorized, ConsumedTicket, Denial, Destination};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{ClaimRequest, ProxyGranting, ProxySession, TicketError};
 use castor_services::RegisteredService;
-use castor_services::authentication::{Authentication, AuthenticationMut};
 use castor_upstream::hook::Event;
 
 /// Creates the proxy-granting ticket of a validation.
@@ -28,7 +27,7 @@ pub async fn create_proxy_grant(
 ) -> Result<ProxyGranting, TicketError> {
     let service = authorized.user().service();
     let mut user = ticket.0.session.tgt.principal.clone();
-    AuthenticationMut::of(&mut user).set_proxy_service(service.id);
+    user.login.proxy_service = Some(service.id);
     let life = service.lifetimes.proxy_granting_ticket;
     context
         .sso
@@ -75,7 +74,7 @@ pub async fn find_proxy_grant(
 impl ProxyGrant {
     /// The user name at Castor, for the audit log.
     pub fn user_name(&self) -> &str {
-        &self.origin.login.tgt.principal.id
+        self.origin.login.tgt.principal.name.as_str()
     }
 
     /// Issues a proxy ticket.
@@ -117,10 +116,10 @@ impl ProxyGrant {
     pub fn check_holder(&self, context: &RequestContext<'_>) -> Result<(), Denial> {
         let (services, request) = (&context.sso.services, context.access_request());
         let may_proxy = |service: &RegisteredService| {
-            service.is_open(&request) && service.proxy.allows(&self.ticket.pgt.callback)
+            service.is_open(&request) && service.proxy.allows(&self.ticket.callback)
         };
         let has_ended = |id| services.generations.has_ended(id, self.ticket.created);
-        let is_allowed = match Authentication::of(&self.ticket.pgt.principal).proxy_service() {
+        let is_allowed = match self.ticket.service {
             Some(id) if has_ended(id) => return Err(Denial::GenerationEnded),
             Some(id) => services
                 .by_id(id)

@@ -3,13 +3,16 @@
 //! A pending login may exist only in a browser, so it cannot be deleted. It records the user's latest revocation when it starts,
 //! and ends when there is a later one. Sessions and tickets never read revocations.
 
+use std::time::Duration;
+
 use castor_proto::ids::WallMs;
 use serde::{Deserialize, Serialize};
 
 use super::Denial;
-use castor_authn::PasswordVersion;
-use castor_authn::spelling::{composed, folded};
+use castor_authn::{AccountDetails, PasswordVersion};
 use castor_cluster::tickets::{MARKER_LIFE_MS, Marker, Replica, TicketError};
+use castor_user::name::to_nfc;
+use castor_user::{UserKey, UserName};
 
 /// An upper bound for the difference between the ticket times of two healthy nodes.
 const CLOCK_SKEW_MS: u64 = 1_000;
@@ -28,12 +31,12 @@ impl Revocation {
 
     /// Those of the user with this name, as sessions have it.
     pub fn of_user(name: &str) -> Self {
-        Self(Marker::new("logins of user", composed(name).as_bytes()))
+        Self(Marker::new("logins of user", to_nfc(name).as_bytes()))
     }
 
     /// Those of every user whom a typed name may mean. Some sources cannot be asked for the exact name.
     pub fn of_typed_name(name: &str) -> Self {
-        Self(Marker::new("logins of name", folded(name).as_bytes()))
+        Self(Marker::new("logins of name", UserKey::of(name).as_bytes()))
     }
 
     /// Ends the logins on all nodes. Call it before searching for sessions to end, so that no login slips between the two.
@@ -53,24 +56,30 @@ pub(crate) struct LoginStart {
     /// Revocations up to this time came before the login.
     revocation: WallMs,
     /// `None` without a password, or if the source does not show changes.
-    pub(in crate::sign_in) password: Option<PasswordVersion>,
+    password: Option<PasswordVersion>,
 }
 
 impl LoginStart {
     /// A login whose first factor was just accepted, by a check that began at `time`.
     pub(in crate::sign_in) fn new(
         replica: &Replica,
-        user: &str,
+        user: &UserName,
         time: WallMs,
         password: Option<PasswordVersion>,
     ) -> Self {
         // A revocation that arrived during a slow check came after the login began.
-        let revocation = find_revocation(replica, user).min(time + CLOCK_SKEW_MS);
+        let revocation = find_revocation(replica, user.as_str()).min(time + CLOCK_SKEW_MS);
         Self {
             time,
             revocation,
             password,
         }
+    }
+
+    /// Lets every revocation after `time` end the login, also one that arrived while the password was checked.
+    pub(in crate::sign_in) fn revocable_after(mut self, time: WallMs) -> Self {
+        self.revocation = self.revocation.min(time);
+        self
     }
 
     /// A login that a node of an earlier release began at `time`.
@@ -82,10 +91,24 @@ impl LoginStart {
         }
     }
 
+    /// Whether the password has changed since the first factor.
+    pub(super) fn has_other_password(self, replica: &Replica, current: &AccountDetails) -> bool {
+        let age = Duration::from_millis(replica.now().saturating_sub(self.time) + CLOCK_SKEW_MS);
+        // A hash that this node had before the login may differ from that of the first node in its salt alone.
+        let is_newer = current
+            .password_loaded
+            .is_none_or(|loaded| loaded.elapsed() <= age);
+        is_newer
+            && self
+                .password
+                .zip(current.password)
+                .is_some_and(|(old, new)| old != new)
+    }
+
     /// Checks that the login may continue. It asks no other node and no source.
-    pub(super) fn check(self, replica: &Replica, user: &str) -> Result<(), Denial> {
+    pub(super) fn check(self, replica: &Replica, user: &UserName) -> Result<(), Denial> {
         let age = replica.now().saturating_sub(self.time);
-        if age >= LOGIN_LIFE_MS || find_revocation(replica, user) > self.revocation {
+        if age >= LOGIN_LIFE_MS || find_revocation(replica, user.as_str()) > self.revocation {
             return Err(Denial::LoginRevoked);
         }
         Ok(())

@@ -16,7 +16,6 @@ use castor_cluster::tickets::{
 };
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
-use castor_services::authentication::is_same_user;
 use castor_upstream::hook::{Event, Resumed};
 
 /// The service that gets a ticket.
@@ -96,7 +95,7 @@ pub(in crate::sign_in) async fn issue_service_ticket<'a>(
         from_new_login,
         resumed,
     } = request;
-    let user = session.tgt.principal.id.as_str();
+    let user = session.tgt.principal.name.as_str();
     let authorized = authorize_user(context, session, to)?;
     if is_first_ticket(context, session, to.service) {
         let call = HookCall {
@@ -142,7 +141,7 @@ pub(in crate::sign_in) fn take_first_ticket<'a>(
     to: Destination<'_>,
     issued: Result<TicketId, TicketError>,
 ) -> Result<IssuedTicket<'a>, Denial> {
-    let user = session.tgt.principal.id.as_str();
+    let user = session.tgt.principal.name.as_str();
     let id = issued.map_err(|error| to.audit_denial(context, user, error.into()))?;
     let authorized = authorize_user(context, session, to)?;
     to.audit_issue(context, user, &id);
@@ -160,7 +159,8 @@ fn authorize_user<'a>(
         Arc::clone(to.service),
         Purpose::User,
     );
-    authorized.map_err(|denial| to.audit_denial(context, &session.tgt.principal.id, denial))
+    authorized
+        .map_err(|denial| to.audit_denial(context, session.tgt.principal.name.as_str(), denial))
 }
 
 /// Issues a service ticket to a program. `fresh` is the login that came with the request, if any.
@@ -176,12 +176,12 @@ pub async fn issue_to_program(
     let session = &*session.0;
     let denial = match fresh {
         Some(login) => {
-            (!is_same_user(&login.principal, &session.tgt.principal)).then_some(Denial::OtherUser)
+            (!login.principal.is_same_account(&session.tgt.principal)).then_some(Denial::OtherUser)
         }
         None => (!accepts_session(context, session, to.service)).then_some(Denial::LoginRequired),
     };
     if let Some(denial) = denial {
-        return Err(to.audit_denial(context, &session.tgt.principal.id, denial));
+        return Err(to.audit_denial(context, session.tgt.principal.name.as_str(), denial));
     }
     let request = ServiceTicketRequest {
         to,

@@ -10,7 +10,6 @@ use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{Found, Session, Visited};
 use castor_replication::driver::Readiness;
 use castor_services::RegisteredService;
-use castor_services::authentication::Authentication;
 use castor_services::user_view::UserView;
 
 /// A session, as far as a protocol may know it without [`Authorized`](super::Authorized).
@@ -25,7 +24,7 @@ impl SsoSession {
 
     /// The user name at Castor, for the audit log.
     pub fn user_name(&self) -> &str {
-        &self.0.tgt.principal.id
+        self.0.tgt.principal.name.as_str()
     }
 
     /// The name of the user at a service, to find out whether a logout request means this session.
@@ -75,7 +74,7 @@ pub(super) async fn find_origin(
     let (mut found, mut replaced) = (tickets.session_by_key(key).await, None);
     if found == Found::Gone {
         let login = tickets.replaced_session(key).ok_or(Denial::SESSION_ENDED)?;
-        let family = Authentication::of(&login.tgt.principal).family(key);
+        let family = login.tgt.principal.login.family_alias(key);
         found = match tickets.sessions_with_aliases(&[family]).pop() {
             Some(successor) => tickets.session(&successor).await,
             None if tickets.reaches_all() && tickets.readiness() == Readiness::Ready => Found::Gone,

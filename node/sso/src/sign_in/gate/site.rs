@@ -46,6 +46,13 @@ pub async fn authorize_site(
         Found::Idle(_) | Found::Gone | Found::Unplaced => return Err(Denial::SESSION_ENDED),
         Found::Undecided => return Err(Denial::UNDECIDED),
     };
+    // A namesake may have enrolled since this session entered the site.
+    if site.id == ACCOUNT.id
+        && context.may_share_record(&session.tgt.principal)
+        && !context.is_owner(&session).await
+    {
+        return Err(Denial::LoginRequired);
+    }
     let mut service = site
         .definition(site.service, &mut Report::default())
         .ok_or(Denial::ServiceClosed)?;
@@ -53,7 +60,7 @@ pub async fn authorize_site(
     if site.id == ACCOUNT.id
         && let Some(factors) = &context.sso.factors
     {
-        let record = factors.of(&session.tgt.principal.id);
+        let record = factors.of(&session.tgt.principal.name);
         service.factors.of_owners = !record.is_ok_and(|record| record.is_open_to(&session.key()));
     }
     authorize(
@@ -97,7 +104,7 @@ pub async fn consume_site_ticket(
         }
         Consumed::Undecided => return Err(Denial::UNDECIDED),
     };
-    let user = Some(granted.session.tgt.principal.id.as_str());
+    let user = Some(granted.session.tgt.principal.name.as_str());
     let is_for_site =
         matches!(&granted.payload, Payload::St(st) if st.registered_service == site.id);
     if is_for_site

@@ -18,8 +18,8 @@ use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::{ClaimRequest, Consumed, Grant, NextToken, Refusal, TicketError};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
-use castor_services::authentication::Authentication;
 use castor_services::oidc::{Grant as GrantType, OFFLINE_ACCESS, OPENID, OidcTerms};
+use castor_user::UserName;
 use castor_util::boxed;
 
 /// An OAuth client whose definition is in force, enabled and not expired.
@@ -232,7 +232,7 @@ impl<'a> TokenUse<'a> {
         let found = find_origin(self.context, token.grant.session).await;
         let found = found.inspect_err(|_| self.user = sso.tickets.owner_of(token.grant.session))?;
         let login = &found.login;
-        let user = self.user.insert(login.tgt.principal.id.clone());
+        self.user = Some(login.tgt.principal.name.to_string());
         // The refreshes of other clients do not keep this grant.
         if found.is_browser_idle
             && sso
@@ -251,7 +251,7 @@ impl<'a> TokenUse<'a> {
         let revoked_at = sso
             .consents
             .as_ref()
-            .and_then(|consents| consents.revoked_at(user, self.client.id()));
+            .and_then(|consents| consents.revoked_at(&login.tgt.principal, self.client.id()));
         if revoked_at.is_some_and(|date| sso.tickets.date(origin.issued_at) <= date) {
             return Err(Denial::ConsentRevoked);
         }
@@ -351,7 +351,12 @@ impl<'a> TokenUse<'a> {
         if scopes.iter().any(|scope| scope == OFFLINE_ACCESS)
             && client.terms.permits(OFFLINE_ACCESS)
             && tickets.may_go_offline()
-            && !Authentication::of(&granted.session.tgt.principal).has_duo_waiver(client.service.id)
+            && !granted
+                .session
+                .tgt
+                .principal
+                .login
+                .has_duo_waiver(client.service.id)
         {
             let offline =
                 create_offline_session(self.context, code, &granted.session, client.id(), life)
@@ -499,7 +504,7 @@ pub async fn revoke(
         usage.user = find_origin(context, grant.session)
             .await
             .ok()
-            .map(|found| found.login.tgt.principal.id);
+            .map(|found| found.login.tgt.principal.name.into());
     }
     context.sso.tickets.end_grant(grant).await?;
     usage.audit_revocation("revoked by the client");
@@ -508,7 +513,7 @@ pub async fn revoke(
 
 /// Ends the offline sessions that a client has of a user, and its newest grant in each other session. Nodes of release 0.1
 /// need that after a consent was taken back, because they do not read [`revoked_at`](crate::consents::Consents::revoked_at).
-pub async fn end_client_tokens(context: &RequestContext<'_>, user: &str, client_id: &str) {
+pub async fn end_client_tokens(context: &RequestContext<'_>, user: &UserName, client_id: &str) {
     let (tickets, services) = (&context.sso.tickets, &context.sso.services);
     for session in tickets.few_sessions_of(user).collect::<Vec<_>>() {
         let mut ended = Ok(());

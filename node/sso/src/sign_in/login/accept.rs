@@ -18,6 +18,7 @@ use crate::sign_in::target::LoginRefusal;
 use castor_authn::Throttled;
 use castor_ops::audit::{self, Action, Why};
 use castor_services::factors::Factor;
+use castor_user::TypedName;
 use castor_util::boxed;
 use castor_web::client_ip;
 use castor_web::flow::FlowState;
@@ -28,7 +29,7 @@ use castor_web::pages::{ConsentPage, ErrorKind, FactorField, Failure, NotTaken};
 /// A parsed form.
 struct Submitted {
     asked: LoginRequest,
-    username: String,
+    username: TypedName,
     password: zeroize::Zeroizing<String>,
     wishes: Wishes,
     /// The user does not want to be asked again.
@@ -106,7 +107,7 @@ impl RequestContext<'_> {
             Err(error) => Ok(Submitted::damaged(asked, error)),
             Ok(fields) => Ok(Submitted {
                 asked,
-                username: fields.username.to_owned(),
+                username: TypedName::new(fields.username),
                 password: fields.password.to_owned().into(),
                 wishes: fields.wishes,
                 stop_asking: fields.stop_asking,
@@ -226,17 +227,18 @@ impl RequestContext<'_> {
         }
         match failure {
             None => {}
-            Some(Failure::Origin) => return self.refuse_origin(&asked, &username),
+            Some(Failure::Origin) => return self.refuse_origin(&asked, username.as_str()),
             Some(failure) => {
                 if matches!(event, Event::Password | Event::Change) {
                     let why = (None, Some(NotTaken::Expired));
-                    return self.new_password_form(&asked, username.trim(), wishes, why);
+                    return self.new_password_form(&asked, username.as_str(), wishes, why);
                 }
                 let meanwhile = match failure {
-                    Failure::Expired => self.signed_in_meanwhile(&asked, &username).await,
+                    Failure::Expired => self.signed_in_meanwhile(&asked, username.as_str()).await,
                     _ => None,
                 };
-                return meanwhile.unwrap_or_else(|| self.form(&asked, Some(failure), &username));
+                return meanwhile
+                    .unwrap_or_else(|| self.form(&asked, Some(failure), username.as_str()));
             }
         }
         match event {
@@ -246,7 +248,7 @@ impl RequestContext<'_> {
             Event::SetUp => return self.set_up(&asked).await,
             Event::Password => return self.wish_for_password(&asked).await,
             Event::Change => {
-                let credentials = (username.trim(), password.as_str());
+                let credentials = (username.as_str(), password.as_str());
                 let changed = self.change_password(&asked, credentials, &wanted, wishes);
                 return changed.await;
             }
@@ -254,7 +256,7 @@ impl RequestContext<'_> {
         match passkey {
             Some(signed) => Box::pin(self.accept_passkey(&asked, &signed, wishes)).await,
             None => {
-                self.accept_password(&asked, (&username, &password), wishes)
+                self.accept_password(&asked, &username, &password, wishes)
                     .await
             }
         }
@@ -263,14 +265,18 @@ impl RequestContext<'_> {
     async fn accept_password(
         &self,
         asked: &LoginRequest,
-        (username, password): (&str, &str),
+        username: &TypedName,
+        password: &str,
         wishes: Wishes,
     ) -> Response {
         if !asked.takes_way(None) {
             return self.form(asked, None, "");
         }
         let at = asked.address();
-        match self.judge_credentials(username, password, at).await {
+        match self
+            .judge_credentials(username.as_str(), password, at)
+            .await
+        {
             CredentialResult::Accepted {
                 principal,
                 handler,
@@ -284,23 +290,25 @@ impl RequestContext<'_> {
                 self.signed_in(asked, known).await
             }
             CredentialResult::Rejected => {
-                self.form(asked, Some(Failure::Credentials), username.trim())
+                self.form(asked, Some(Failure::Credentials), username.as_str())
             }
             CredentialResult::Account {
                 rejection,
                 can_change: true,
             } => {
                 let why = (Some(state_of(rejection)), None);
-                self.new_password_form(asked, username.trim(), wishes, why)
+                self.new_password_form(asked, username.as_str(), wishes, why)
             }
             CredentialResult::Account { rejection, .. } => {
                 let failure = Failure::Account(state_of(rejection));
-                self.form(asked, Some(failure), username.trim())
+                self.form(asked, Some(failure), username.as_str())
             }
-            CredentialResult::Missing => self.form(asked, Some(Failure::Missing), username),
+            CredentialResult::Missing => {
+                self.form(asked, Some(Failure::Missing), username.as_str())
+            }
             CredentialResult::Throttled(Throttled { seconds, .. }) => {
                 let failure = Failure::Throttled { seconds };
-                let mut response = self.form(asked, Some(failure), username.trim());
+                let mut response = self.form(asked, Some(failure), username.as_str());
                 set_retry_after(&mut response, seconds);
                 response
             }
@@ -384,7 +392,7 @@ impl Submitted {
         tracing::debug!(%error, "login form refused");
         Self {
             asked,
-            username: String::new(),
+            username: TypedName::new(""),
             password: String::new().into(),
             wishes: Wishes::default(),
             stop_asking: false,

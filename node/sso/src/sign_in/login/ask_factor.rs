@@ -18,8 +18,8 @@ use crate::sign_in::gate::factor_time;
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_cluster::tickets::Session;
 use castor_ops::audit::{Action, Reason, Why};
-use castor_services::authentication::{AuthenticationMut, FactorProof, authenticated_at};
 use castor_services::factors::Factor;
+use castor_user::FactorProof;
 use castor_util::words::hexadecimal;
 use castor_web::client_ip;
 use castor_web::cookies;
@@ -50,7 +50,7 @@ impl RequestContext<'_> {
         // They may have another name than when they set up their factor.
         let whose = self.whose(&known.principal, known.handler).await;
         let wanted = self.demanded(registered, &known.principal, whose);
-        let who = known.principal.id.as_str();
+        let who = &known.principal.name;
         if wanted.is_empty() {
             let soon = self.days_left(&known.principal).map(|days| {
                 let can_set_up = self.may_set_up();
@@ -59,13 +59,15 @@ impl RequestContext<'_> {
             known.told = known.told.or(soon.filter(|_| known.earlier.is_none()));
             return Ok(known);
         }
-        self.own(asked, who, whose)?;
+        self.own(asked, who.as_str(), whose)?;
         let (_, record) = self.record(who)?;
         let policy = registered.map(|registered| &registered.factors);
         if policy.is_none_or(|policy| !policy.no_remembered)
             && let Some(factor) = self.remembered(&record, &wanted)
         {
-            AuthenticationMut::of(&mut known.principal)
+            known
+                .principal
+                .login
                 .set_factor(&factor, FactorProof::TrustedBrowser);
             self.count(Met::Remembered);
             return Ok(known);
@@ -89,10 +91,10 @@ impl RequestContext<'_> {
             return self.form(asked, None, "");
         };
         let whose = self.whose(&known.principal, known.handler).await;
-        if let Err(refusal) = self.own(asked, &known.principal.id, whose) {
+        if let Err(refusal) = self.own(asked, known.principal.name.as_str(), whose) {
             return *refusal;
         }
-        match self.record(&known.principal.id) {
+        match self.record(&known.principal.name) {
             Ok((_, record)) => {
                 let wanted = Factor::OWN.to_vec();
                 self.ask_for(asked, known, &record, wanted).await
@@ -109,12 +111,12 @@ impl RequestContext<'_> {
             .sso
             .tickets
             .now()
-            .saturating_sub(authenticated_at(tgt).unwrap_or(0));
-        if age > FRESH_MS && !self.has_duo() && !self.is_guarded(&tgt.principal.id) {
+            .saturating_sub(tgt.authentication_time().unwrap_or(0));
+        if age > FRESH_MS && !self.has_duo() && !self.is_guarded(&tgt.principal.name) {
             return None;
         }
         let mut principal = self.principal_for_request(&tgt.principal).into_owned();
-        AuthenticationMut::of(&mut principal).set_factor_time(factor_time(session));
+        principal.login.set_factor_time(factor_time(session));
         let wishes = Wishes {
             remember_me: tgt.remember_me,
             warn: cookies::warns(self.headers),
@@ -141,7 +143,7 @@ impl RequestContext<'_> {
             own => kinds::of(*own).is_possible(&config),
         });
         if wanted.is_empty() && is_only_duo {
-            return self.no_duo(asked, &known.principal.id);
+            return self.no_duo(asked, known.principal.name.as_str());
         }
         if wanted.is_empty() {
             tracing::error!(
@@ -170,13 +172,13 @@ impl RequestContext<'_> {
         if !present.iter().any(|factor| wanted.contains(factor)) {
             // *Security*: the password must not get round Duo. The account page asks for Duo, and then sets one up.
             if !present.is_empty() || (self.has_duo() && record.pass.is_none()) {
-                return self.no_factor(asked, &half.who, FactorNotice::OtherKind);
+                return self.no_factor(asked, half.user.name.as_str(), FactorNotice::OtherKind);
             }
             if record.pass.is_none() {
                 if !self.may_set_up() {
-                    return self.no_factor(asked, &half.who, FactorNotice::NotHere);
+                    return self.no_factor(asked, half.user.name.as_str(), FactorNotice::NotHere);
                 }
-                half.setup = Some(self.new_setup(&browser, record));
+                half.setup = Some(self.new_setup(&browser, &half.user.name, record));
             }
         }
         self.count(match half.setup {
@@ -197,7 +199,7 @@ impl RequestContext<'_> {
     /// Whether somebody who sets up a factor has a session that is good without it.
     fn can_wait(&self, asked: &LoginRequest, half: &Half) -> bool {
         let target = asked.target.as_ref();
-        let person = half.principal();
+        let person = half.user.clone();
         let lacking = || self.missing_factors(target.map(|target| &*target.registered), &person);
         half.steps_up && half.setup.is_some() && lacking().is_empty()
     }
@@ -255,7 +257,7 @@ impl RequestContext<'_> {
         }
         let parts = self.parts(&half, record);
         let can_wait = self.can_wait(asked, &half);
-        let (username, setup) = (half.who.clone(), half.setup.clone());
+        let (username, setup) = (half.user.name.clone(), half.setup.clone());
         let attempt = match self.keep_attempt(&half).await {
             Ok(attempt) => attempt,
             Err(error) => return self.ticket_error(error),
@@ -267,7 +269,7 @@ impl RequestContext<'_> {
             execution,
             action: self.action(&asked.flow),
             attempt,
-            username,
+            username: username.into(),
             service: target.map(|target| target.registered.name.clone()),
             parts,
             // They stand for the codes of an app, so they help only where those do.
@@ -311,7 +313,7 @@ impl RequestContext<'_> {
         let page = Asking {
             config: &config,
             host: host.as_deref(),
-            person: &half.who,
+            person: &half.user.name,
             record,
             seed: &half.seed(),
         };

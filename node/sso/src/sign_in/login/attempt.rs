@@ -10,7 +10,6 @@ use std::time::Duration;
 use castor_proto::ids::WallMs;
 use castor_proto::seal::Purpose;
 use castor_proto::seal::aead::SealedValue;
-use castor_proto::ticket::Principal;
 use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +21,7 @@ use crate::sign_in::pending::{PendingKind, Witness};
 use crate::sign_in::request::RequestContext;
 use castor_cluster::tickets::TicketError;
 use castor_services::factors::Factor;
+use castor_user::User;
 use castor_util::words::hexadecimal;
 use castor_web::cookies;
 
@@ -46,9 +46,8 @@ const SEALED_MAX: usize = 8 << 10;
 /// A sign-in that lacks its second factor.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Half {
-    /// The person, and the attributes.
-    pub(super) who: String,
-    pub(super) attributes: Vec<(String, Vec<String>)>,
+    #[serde(flatten)]
+    pub(super) user: User,
     pub(super) handler: String,
     pub(super) remember_me: bool,
     pub(super) warn: bool,
@@ -112,8 +111,7 @@ impl Half {
         record: &Record,
     ) -> Self {
         Self {
-            who: known.principal.id,
-            attributes: known.principal.attributes,
+            user: known.principal,
             handler: known.handler.to_owned(),
             remember_me: known.wishes.remember_me,
             warn: known.wishes.warn,
@@ -131,13 +129,6 @@ impl Half {
             start: Some(known.start),
             witness: None,
             is_sealed: false,
-        }
-    }
-
-    pub(super) fn principal(&self) -> Principal {
-        Principal {
-            id: self.who.clone(),
-            attributes: self.attributes.clone(),
         }
     }
 
@@ -203,7 +194,7 @@ impl RequestContext<'_> {
         let deadline = half
             .deadline
             .unwrap_or(tickets.now() + LIFE.as_secs() * 1000);
-        self.store_pending(PendingKind::Factor, &half.who, text, deadline)
+        self.store_pending(PendingKind::Factor, half.user.name.as_str(), text, deadline)
             .await
     }
 
@@ -211,7 +202,7 @@ impl RequestContext<'_> {
     pub(super) fn start_of(&self, half: &Half) -> LoginStart {
         half.start.unwrap_or_else(|| {
             let factors = self.sso.factors.as_ref().filter(|_| half.setup.is_none());
-            let record = factors.and_then(|factors| factors.of(&half.who).ok());
+            let record = factors.and_then(|factors| factors.of(&half.user.name).ok());
             let life_ms =
                 record.map_or(SETUP_LIFE.as_secs() * 1000, |record| half.life_ms(&record));
             let shown = half.deadline.unwrap_or(0).saturating_sub(life_ms);
@@ -236,7 +227,7 @@ impl RequestContext<'_> {
             }
             let mut sent = cookies::values(self.headers, ATTEMPT_COOKIE);
             let browser = sent.find(|value| digest(value) == half.browser)?;
-            check_revocation(self, &half.who, self.start_of(&half)).ok()?;
+            check_revocation(self, &half.user.name, self.start_of(&half)).ok()?;
             Some((browser.to_owned(), half))
         }))
     }

@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::Principal;
 use tokio::time::timeout;
 
 use crate::consents::{Disclosure, KNOWN_AS, noticed};
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::Target;
-use castor_authn::Identity;
 use castor_ops::audit::Action;
-use castor_services::authentication::Authentication;
 use castor_services::user_view::UserView;
+use castor_user::{AccountId, User};
 
 /// How long a sign-in waits for a directory or a disk, neither of which it needs.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -22,7 +20,7 @@ impl RequestContext<'_> {
     pub(super) async fn not_allowed(
         &self,
         target: &Target,
-        person: &Principal,
+        person: &User,
         typed: WallMs,
     ) -> Option<Disclosure> {
         // An older node could not read the answer.
@@ -37,9 +35,9 @@ impl RequestContext<'_> {
             Some(consents) if !disclosed.asks_again => {
                 let identity = async {
                     let found = timeout(PATIENCE, self.identify(person)).await;
-                    found.unwrap_or(Identity::Untold)
+                    found.unwrap_or(AccountId::Unknown)
                 };
-                consents.cover(&person.id, &disclosed, identity).await
+                consents.cover(person, &disclosed, identity).await
             }
             _ => false,
         };
@@ -48,24 +46,28 @@ impl RequestContext<'_> {
 
     /// Remembers what the person allows. If that fails, they are asked again another time. Whether it takes long or not, the
     /// answer counts for this sign-in.
-    pub(super) async fn allow(&self, user: &Principal, disclosed: &Disclosure) {
-        let person = user.id.as_str();
+    pub(super) async fn allow(&self, user: &User, disclosed: &Disclosure) {
+        let person = &user.name;
         let names = disclosed.attributes.iter().map(|(name, _)| name.as_str());
         let names = names.collect::<Vec<_>>().join(", ");
         let (action, application) = match noticed(&disclosed.application) {
             Some(application) => (Action::NoticeConfirmed, application),
             None => (Action::ConsentGiven, disclosed.application.as_str()),
         };
-        self.audit(action, Some(person), format!("{application}: {names}"));
+        self.audit(
+            action,
+            Some(person.as_str()),
+            format!("{application}: {names}"),
+        );
         let Some(consents) = self.sso.consents.clone() else {
             return;
         };
         let allowed = disclosed.allowed(self.sso.tickets.date_now());
         let (person, authn) = (person.to_owned(), self.sso.authn.clone());
-        let id = Authentication::of(user).account_id().map(str::to_owned);
+        let id = user.login.account_id.id().map(str::to_owned);
         let storing = tokio::spawn(async move {
             let identity = match id {
-                Some(id) => Identity::Id(id),
+                Some(id) => AccountId::Known(id),
                 None => authn.identify(&person).await,
             };
             if let Err(error) = consents.allow(&person, &identity, allowed).await {

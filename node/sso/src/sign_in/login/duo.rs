@@ -4,6 +4,7 @@
 //! only from the browser that gave the password.
 
 use axum::response::Response;
+use castor_config::FactorsDuo;
 use castor_oidc::duo::{Prompt, STATE_MAX, shortened};
 use http::StatusCode;
 
@@ -16,10 +17,10 @@ use crate::sign_in::refused_factor;
 use crate::sign_in::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
 use castor_cluster::tickets::Earlier;
 use castor_ops::audit::{self, Action, Why};
-use castor_services::authentication::AuthenticationMut;
+use castor_services::RegisteredService;
 use castor_services::duo::{DuoPolicy, FailureMode};
 use castor_services::factors::Factor;
-use castor_services::{RegisteredService, attributes};
+use castor_user::attributes;
 use castor_util::boxed;
 use castor_web::flow::FlowState;
 use castor_web::form::Form;
@@ -156,7 +157,9 @@ impl RequestContext<'_> {
             Err(refusal) => return *refusal,
         };
         if self.has_shown(&asked, &half).await
-            && let Some(onward) = self.signed_in_meanwhile(&asked, &half.who).await
+            && let Some(onward) = self
+                .signed_in_meanwhile(&asked, half.user.name.as_str())
+                .await
         {
             return onward;
         }
@@ -164,7 +167,7 @@ impl RequestContext<'_> {
         if half.steps_up && earlier.is_none() {
             return self.form(&asked, None, "");
         }
-        let (factors, record) = match self.record(&half.who) {
+        let (factors, record) = match self.record(&half.user.name) {
             Ok(found) => found,
             Err(refusal) => return *refusal,
         };
@@ -186,9 +189,16 @@ impl RequestContext<'_> {
             return self.form(&asked, Some(Failure::Expired), "");
         };
         let what = format!("{} as {}: {how}", Factor::Duo.id(), at_duo.user);
-        self.audit(Action::SecondFactorShown, Some(&waiting.half.who), what);
+        self.audit(
+            Action::SecondFactorShown,
+            Some(waiting.half.user.name.as_str()),
+            what,
+        );
         self.count_duo(DuoOutcome::Allowed);
-        AuthenticationMut::of(&mut known.principal).set_duo(&config.factors.duo);
+        known
+            .principal
+            .login
+            .set_duo(&config.factors.duo.id, FactorsDuo::ID);
         self.let_in(&asked, known).await
     }
 
@@ -215,7 +225,7 @@ impl RequestContext<'_> {
     /// one for another application, and anybody can narrow a demand to Duo with `authn_method`, so neither is believed.
     fn is_excusable(&self, waiting: &Waiting<'_>) -> bool {
         let registered = waiting.asked.definition_in_force();
-        let lacking = self.missing_factors(registered, &waiting.half.principal());
+        let lacking = self.missing_factors(registered, &waiting.half.user.clone());
         let has_other = self.client.authn_method.is_some() || waiting.record.can_meet(&lacking);
         self.opens_without_duo(registered)
             && lacking.contains(&Factor::Duo)
@@ -230,13 +240,19 @@ impl RequestContext<'_> {
         };
         let principal = &mut known.principal;
         if let Some(registered) = asked.definition_in_force() {
-            AuthenticationMut::of(principal).add_duo_waiver(registered.id, self.sso.tickets.now());
+            principal
+                .login
+                .add_duo_waiver(registered.id, self.sso.tickets.now());
         }
         let what = format!(
             "without Duo for {}: {error}",
             asked.address().unwrap_or("-")
         );
-        self.audit(Action::SecondFactorBypassed, Some(&principal.id), what);
+        self.audit(
+            Action::SecondFactorBypassed,
+            Some(principal.name.as_str()),
+            what,
+        );
         self.count_duo(DuoOutcome::Bypassed);
         self.let_in(asked, known).await
     }
@@ -256,7 +272,12 @@ impl RequestContext<'_> {
         let reason = refused_factor::reason(FactorFailure::Duo(failure));
         let what = format!("{}: {says}", Factor::Duo.id());
         let why = Why::new(reason, asked.address()).saying(says);
-        self.audit_refusal(Action::SecondFactorFailed, Some(&half.who), what, why);
+        self.audit_refusal(
+            Action::SecondFactorFailed,
+            Some(half.user.name.as_str()),
+            what,
+            why,
+        );
         self.count_duo(match failure {
             DuoFailure::Denied => DuoOutcome::Denied,
             DuoFailure::Down => DuoOutcome::Down,
@@ -264,7 +285,7 @@ impl RequestContext<'_> {
         });
         half.tries += 1;
         if half.tries >= TRIES_MAX {
-            return self.form(asked, Some(Failure::Expired), &half.who);
+            return self.form(asked, Some(Failure::Expired), half.user.name.as_str());
         }
         if waiting.record.can_meet(&half.factors()) {
             let failure = (FactorFailure::Duo(failure), FactorField::Code);
@@ -323,9 +344,11 @@ impl Half {
     /// The name of the person at Duo: the first value of this attribute, or without one the user name.
     fn name_at_duo(&self, attribute: Option<&str>) -> Option<String> {
         let name = match attribute {
-            Some(attribute) => attributes::get(&self.attributes, attribute)?.first()?,
-            None => &self.who,
+            Some(attribute) => attributes::get(&self.user.attributes, attribute)?
+                .first()?
+                .as_str(),
+            None => self.user.name.as_str(),
         };
-        (!name.is_empty()).then(|| name.clone())
+        (!name.is_empty()).then(|| name.to_owned())
     }
 }

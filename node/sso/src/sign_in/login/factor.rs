@@ -18,10 +18,8 @@ use crate::sign_in::refused_factor::{self, ShownFactor};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_cluster::tickets::Earlier;
 use castor_ops::audit::{Action, Why};
-use castor_services::authentication::{
-    Authentication, AuthenticationMut, FactorProof, is_same_user,
-};
 use castor_services::factors::{BY_DAY_PASS, Factor};
+use castor_user::{FactorProof, UserName};
 use castor_web::pages::{ErrorKind, FactorField, FactorNotice, Failure};
 use castor_web::paths::ACCOUNT;
 
@@ -50,7 +48,7 @@ struct Right<'a> {
 }
 
 impl RequestContext<'_> {
-    pub(super) fn record(&self, person: &str) -> Result<(Factors, Record), Box<Response>> {
+    pub(super) fn record(&self, person: &UserName) -> Result<(Factors, Record), Box<Response>> {
         let factors = self.sso.factors.as_ref();
         let read = factors.map(|factors| (factors.clone(), factors.of(person)));
         match read {
@@ -78,10 +76,12 @@ impl RequestContext<'_> {
         }
         if half.is_sealed && self.has_shown(asked, &half).await {
             // A ticket would have been taken. Somebody has pressed the button again.
-            let meanwhile = self.signed_in_meanwhile(asked, &half.who).await;
+            let meanwhile = self
+                .signed_in_meanwhile(asked, half.user.name.as_str())
+                .await;
             return meanwhile.unwrap_or_else(|| self.form(asked, Some(Failure::Expired), ""));
         }
-        let (factors, record) = match self.record(&half.who) {
+        let (factors, record) = match self.record(&half.user.name) {
             Ok(found) => found,
             Err(refusal) => return *refusal,
         };
@@ -96,7 +96,7 @@ impl RequestContext<'_> {
             return Box::pin(self.send_to_duo(waiting)).await;
         }
         // Before the answer registers a factor, or uses up a recovery code.
-        let (user, start) = (half.principal(), self.start_of(&half));
+        let (user, start) = (half.user.clone(), self.start_of(&half));
         if let Err(denial) =
             recheck_account(self, &user, &half.handler, start, earlier.is_some()).await
         {
@@ -105,7 +105,7 @@ impl RequestContext<'_> {
         let shown = self.judge_factor((&factors, &record), &half, factor, &proof);
         let shown = shown.await;
         let judged = (proof.text.as_str(), shown);
-        self.tell_of_code((&record, &half.attributes), judged, &proof.attempt);
+        self.tell_of_code((&record, &half.user.attributes), judged, &proof.attempt);
         match shown {
             Shown::Right | Shown::DayPass { .. } => {
                 let lent_until = shown.bypass_code_end();
@@ -120,7 +120,7 @@ impl RequestContext<'_> {
                 return self.with_factor(asked, half, right).await;
             }
             Shown::Pass => {
-                half.setup = Some(self.new_setup(&browser, &record));
+                half.setup = Some(self.new_setup(&browser, &half.user.name, &record));
                 half.pass.clone_from(&record.pass);
                 return self.ask_factor(asked, half, &record, None).await;
             }
@@ -147,13 +147,18 @@ impl RequestContext<'_> {
         let why = refused_factor::failure(factors, record, typed, shown);
         let refused = Why::new(refused_factor::reason(why), asked.address());
         let what = format!("second factor: {why:?}");
-        self.audit_refusal(Action::SecondFactorFailed, Some(&half.who), what, refused);
+        self.audit_refusal(
+            Action::SecondFactorFailed,
+            Some(half.user.name.as_str()),
+            what,
+            refused,
+        );
         // The others say nothing about the code.
         if matches!(shown, Shown::Wrong | Shown::ClockOff(_)) {
             half.tries += 1;
         }
         if half.tries >= TRIES_MAX {
-            return self.form(asked, Some(Failure::Factor), &half.who);
+            return self.form(asked, Some(Failure::Factor), half.user.name.as_str());
         }
         self.ask_factor(asked, half, record, Some((why, proof.field)))
             .await
@@ -167,8 +172,8 @@ impl RequestContext<'_> {
         session.is_some_and(|session| {
             let person = &session.tgt.principal;
             !asked.flow.renew
-                && is_same_user(person, &half.principal())
-                && Authentication::of(person).has_verified_factor()
+                && person.is_same_account(&half.user)
+                && person.login.has_verified_factor()
                 && registered.is_none_or(|registered| accepts_session(self, &session, registered))
                 && self
                     .missing_factors(registered, &self.principal_for_request(person))
@@ -195,7 +200,7 @@ impl RequestContext<'_> {
         let target = asked.target.as_ref();
         let is_enough =
             target.is_none_or(|target| accepts_session(self, &session, &target.registered));
-        (is_enough && is_same_user(&session.tgt.principal, &half.principal()))
+        (is_enough && session.tgt.principal.is_same_account(&half.user))
             .then(|| session.handed_on())
     }
 
@@ -218,7 +223,7 @@ impl RequestContext<'_> {
         let page = Asking {
             config: &config,
             host: None,
-            person: &half.who,
+            person: &half.user.name,
             record,
             seed: &seed,
         };
@@ -239,7 +244,7 @@ impl RequestContext<'_> {
         }
         let judged = kind.judge(factors, &page, answer).await;
         if let Some((action, what)) = judged.noted {
-            self.audit(action, Some(&half.who), what);
+            self.audit(action, Some(half.user.name.as_str()), what);
         }
         judged.shown
     }
@@ -277,7 +282,7 @@ impl RequestContext<'_> {
             is_account_checked: false,
             earlier,
             authenticated_at: half.authenticated_at,
-            ..Authenticated::new(half.principal(), handler, wishes, self.start_of(half))
+            ..Authenticated::new(half.user.clone(), handler, wishes, self.start_of(half))
         })
     }
 
@@ -290,14 +295,18 @@ impl RequestContext<'_> {
             None => right.factor.id(),
             Some(_) => BY_DAY_PASS,
         };
-        self.audit(Action::SecondFactorShown, Some(&half.who), shown);
+        self.audit(
+            Action::SecondFactorShown,
+            Some(half.user.name.as_str()),
+            shown,
+        );
         let proof =
             right
                 .lent_until
                 .map_or(FactorProof::Presented, |until| FactorProof::BypassCode {
                     until,
                 });
-        AuthenticationMut::of(&mut known.principal).set_factor(right.factor.id(), proof);
+        known.principal.login.set_factor(right.factor.id(), proof);
         (known.told, known.is_account_checked) = (right.told, true);
         let mut response = self.let_in(asked, known).await;
         if half.setup.is_some() {
@@ -305,7 +314,7 @@ impl RequestContext<'_> {
             set_cookie(&mut response, attempt_cookie(""));
         }
         if let Some(factors) = right.remember {
-            let cookie = self.remember(factors, &half.who, right.factor).await;
+            let cookie = self.remember(factors, &half.user.name, right.factor).await;
             set_cookie(&mut response, cookie);
         }
         response

@@ -13,20 +13,25 @@ use crate::factors::kinds::Add;
 use crate::factors::{Factors, Record, Shown};
 use crate::mail::What;
 use crate::sign_in::request::RequestContext;
-use castor_authn::spelling::folded;
 use castor_ops::audit::Action;
 use castor_services::factors::Factor;
+use castor_user::UserName;
 
 impl RequestContext<'_> {
     /// A secret and recovery codes for somebody who has no factor yet. `browser` is the value of the cookie.
-    pub(super) fn new_setup(&self, browser: &str, record: &Record) -> (String, Vec<String>) {
+    pub(super) fn new_setup(
+        &self,
+        browser: &str,
+        user: &UserName,
+        record: &Record,
+    ) -> (String, Vec<String>) {
         let ring = self.sso.tickets.keyring();
         // *Security*: another pass of the help desk leads to another secret, because the phone with the last one may be lost.
         let pass = serde_json::to_vec(&record.pass).unwrap_or_default();
-        let who = folded(&record.person);
+
         let mut hasher = blake3::Hasher::new_derive_key("castor 2026 first second factor v1");
         hasher.update(ring.current().subkey(Purpose::LoginFlow));
-        for part in [browser.as_bytes(), who.as_bytes(), &pass] {
+        for part in [browser.as_bytes(), user.as_str().as_bytes(), &pass] {
             hasher.update(&part.len().to_be_bytes()).update(part);
         }
         let mut random = hasher.finalize_xof();
@@ -47,14 +52,14 @@ impl RequestContext<'_> {
         recovery: &[String],
         (factor, add): (Factor, Add),
     ) -> Shown {
-        let who = half.who.as_str();
+        let who = &half.user.name;
         let codes: Vec<Code> = recovery
             .iter()
             .filter_map(|code| Code::read(code))
             .collect();
         let key = factors.recovery_key(who);
         let hashes: Vec<_> = codes.iter().map(|code| code.hash(&key)).collect();
-        let identity = self.identify(&half.principal()).await;
+        let identity = self.identify(&half.user).await;
         let change = |record: &mut Record| {
             // The last attempt may have been stored although it could not say so.
             let is_done = !hashes.is_empty() && record.recovery == hashes;
@@ -64,16 +69,16 @@ impl RequestContext<'_> {
             if is_added {
                 record.pass = None;
                 record.recovery.clone_from(&hashes);
-                record.codes_for.clear();
+                record.codes_for = None;
                 record.owner = identity.id().unwrap_or_default().to_owned();
             }
             is_added || is_done
         };
-        match factors.change(who, who, change).await {
+        match factors.change(who, who.as_str(), change).await {
             Ok(true) => {
                 let what = factor.names().recorded;
-                self.audit(Action::SecondFactorRegistered, Some(who), what);
-                let person = (who, &*half.attributes);
+                self.audit(Action::SecondFactorRegistered, Some(who.as_str()), what);
+                let person = (who, &*half.user.attributes);
                 self.tell(person, What::Added(factor), &self.client.request_id);
                 Shown::Right
             }

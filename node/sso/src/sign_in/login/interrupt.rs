@@ -21,10 +21,8 @@ use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{NoTicket, Target};
 use castor_cluster::tickets::{Session, TicketError};
 use castor_ops::audit::{self, Action};
-use castor_services::authentication::{
-    Authentication, AuthenticationMut, FactorProof, HookScope, Method, is_same_user,
-};
 use castor_upstream::hook::{Interrupt, Kind, Resumed};
+use castor_user::{FactorProof, HookScope, User};
 use castor_util::boxed;
 use castor_util::words::hexadecimal;
 use castor_web::flow::FlowState;
@@ -110,7 +108,7 @@ impl RequestContext<'_> {
                 ..HookCall::new(event, known.handler, target.map(Target::destination))
             };
             let passed = pass_hook(self, &mut known.principal, call).await;
-            if let Err(denial) = check_revocation(self, &known.principal.id, known.start) {
+            if let Err(denial) = check_revocation(self, &known.principal.name, known.start) {
                 return self.deny(asked, &denial);
             }
             if let Err(stop) = passed {
@@ -154,14 +152,16 @@ impl RequestContext<'_> {
             let Some(mut known) = self.known_by(request.session) else {
                 return self.form(asked, None, "");
             };
-            AuthenticationMut::of(&mut known.principal)
+            known
+                .principal
+                .login
                 .set_hook_passed(HookScope::Service(request.to.service.id), true);
             return self.signed_in(asked, known).await;
         }
         let waiting = Waiting::Ticket {
             session: key_of(request.session),
             from_new_login: request.from_new_login,
-            user: request.session.tgt.principal.id.clone(),
+            user: request.session.tgt.principal.name.to_string(),
         };
         self.stop_by_hook(asked, stop, waiting, progress).await
     }
@@ -364,20 +364,20 @@ impl RequestContext<'_> {
 
     /// `None` if the source of the account is gone, or the session to which a factor was added, or perhaps the passkey.
     fn known_again(&self, user: WaitingUser, session: Option<&Session>) -> Option<Authenticated> {
-        let mut principal = Principal {
+        let mut principal = User::decode(Principal {
             id: user.name,
             attributes: user.attributes,
-        };
+        });
         let is_unchanged =
-            user.factors.is_some() && user.factors == factors_digest(self, &principal.id);
+            user.factors.is_some() && user.factors == factors_digest(self, &principal.name);
         // Without the passkey nothing is left of such a login.
-        if !is_unchanged && Authentication::of(&principal).method() == Method::Passkey {
+        if !is_unchanged && principal.login.is_passkey() {
             return None;
         }
         if !is_unchanged || !self.still_counts(&principal) {
-            AuthenticationMut::of(&mut principal).forget_factor();
+            principal.login.forget_factor();
         }
-        let own = session.filter(|session| is_same_user(&session.tgt.principal, &principal));
+        let own = session.filter(|session| session.tgt.principal.is_same_account(&principal));
         let earlier = match user.steps_up {
             true => Some(own?.handed_on()),
             false => None,
@@ -407,13 +407,14 @@ impl RequestContext<'_> {
     /// What is kept of a login while it waits. Waiting must not make its credentials newer.
     fn waiting_user(&self, mut known: Authenticated) -> WaitingUser {
         let now = self.sso.tickets.now();
-        if Authentication::of(&known.principal).factor_time().is_none() {
-            AuthenticationMut::of(&mut known.principal).set_factor_time(now);
+        if known.principal.login.factor_time().is_none() {
+            known.principal.login.set_factor_time(now);
         }
-        let factors = factors_digest(self, &known.principal.id);
+        let factors = factors_digest(self, &known.principal.name);
+        let stored = known.principal.encode();
         WaitingUser {
-            name: known.principal.id,
-            attributes: known.principal.attributes,
+            name: stored.id,
+            attributes: stored.attributes,
             handler: known.handler.to_owned(),
             remember_me: known.wishes.remember_me,
             warn: known.wishes.warn,
@@ -427,15 +428,15 @@ impl RequestContext<'_> {
     }
 
     /// Whether the factor of a login that has waited has neither expired nor been revoked.
-    fn still_counts(&self, user: &Principal) -> bool {
-        let (login, now) = (Authentication::of(user), self.sso.tickets.now());
+    fn still_counts(&self, user: &User) -> bool {
+        let (login, now) = (&user.login, self.sso.tickets.now());
         let age = now.saturating_sub(login.factor_time().unwrap_or(now));
         if self.sso.config.load().factors.are_old(age) {
             return false;
         }
         match login.factor_proof() {
             Some(FactorProof::BypassCode { until }) => {
-                self.record(&user.id).is_ok_and(|(factors, record)| {
+                self.record(&user.name).is_ok_and(|(factors, record)| {
                     factors
                         .day_pass(&record)
                         .is_some_and(|pass| pass.until == until)
@@ -474,13 +475,17 @@ impl RequestContext<'_> {
         }
     }
 
-    fn audit_return(&self, user: &Principal, progress: &Progress) {
+    fn audit_return(&self, user: &User, progress: &Progress) {
         let what = match progress.resumed.kind {
             Kind::Message => "confirmed a message of the login hook",
             Kind::Terms => "accepted the terms of the login hook",
             Kind::Redirect => "returned from a redirect of the login hook",
         };
-        self.audit(Action::HookInterruptCompleted, Some(&user.id), what);
+        self.audit(
+            Action::HookInterruptCompleted,
+            Some(user.name.as_str()),
+            what,
+        );
     }
 
     /// Removes what binds interrupted logins to this browser, since the user leaves it.

@@ -6,6 +6,7 @@ use super::attempt::digest;
 use crate::factors::{Browser, Factors, Record};
 use crate::sign_in::request::RequestContext;
 use castor_services::factors::Factor;
+use castor_user::UserName;
 use castor_util::words::hexadecimal;
 use castor_web::cookies;
 
@@ -33,7 +34,7 @@ impl RequestContext<'_> {
     pub(super) async fn remember(
         &self,
         factors: &Factors,
-        who: &str,
+        who: &UserName,
         factor: Factor,
     ) -> Option<HeaderValue> {
         let life = self.sso.config.load().factors.remember.as_millis();
@@ -57,7 +58,7 @@ impl RequestContext<'_> {
             record.remember(browser.clone(), now);
             true
         };
-        factors.change(who, who, add).await.ok()?;
+        factors.change(who, who.as_str(), add).await.ok()?;
         let cookie = format!(
             "{BROWSER_COOKIE}={value}; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age={}",
             life / 1000

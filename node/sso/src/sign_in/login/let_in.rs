@@ -3,7 +3,6 @@
 
 use axum::response::Response;
 use castor_proto::ids::WallMs;
-use castor_proto::ticket::Principal;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +18,7 @@ use crate::slo::{Reason, SessionEnd};
 use castor_authn::Notice;
 use castor_cluster::tickets::{Earlier, Found, Session, keep_begin};
 use castor_ops::audit::Action;
-use castor_services::authentication::{Authentication, AuthenticationMut, is_same_user};
+use castor_user::User;
 use castor_web::cookies::Presented;
 use castor_web::headers::Needs;
 use castor_web::pages::{
@@ -36,7 +35,7 @@ pub(super) struct Wishes {
 
 /// Somebody whose password is right.
 pub(super) struct Authenticated {
-    pub(super) principal: Principal,
+    pub(super) principal: User,
     /// The handler that accepted the password.
     pub(super) handler: &'static str,
     pub(super) wishes: Wishes,
@@ -62,7 +61,7 @@ pub(super) struct AskedOfIdp {
 impl Authenticated {
     /// A user whose source has accepted them in this request.
     pub(super) fn new(
-        principal: Principal,
+        principal: User,
         handler: &'static str,
         wishes: Wishes,
         start: LoginStart,
@@ -104,13 +103,13 @@ impl RequestContext<'_> {
     /// Starts a login with a first factor other than a password.
     pub(super) fn start_login(
         &self,
-        principal: Principal,
+        principal: User,
         handler: &'static str,
         wishes: Wishes,
     ) -> Authenticated {
         let start = LoginStart::new(
             &self.sso.replica,
-            &principal.id,
+            &principal.name,
             self.client.arrived_at,
             None,
         );
@@ -197,16 +196,16 @@ impl RequestContext<'_> {
         response
     }
 
-    fn bind_own_factor(&self, user: &Principal) {
+    fn bind_own_factor(&self, user: &User) {
         if let Some(factors) = &self.sso.factors
-            && Authentication::of(user).has_local_factor()
+            && user.login.has_local_factor()
         {
             self.bind(factors, user);
         }
     }
 
     fn show_signed_in(&self, session: &Session) -> Response {
-        let username = session.tgt.principal.id.clone();
+        let username = session.tgt.principal.name.to_string();
         self.page(
             StatusCode::OK,
             &Page::SignedIn { username },
@@ -215,10 +214,8 @@ impl RequestContext<'_> {
     }
 
     /// The sign-in at another provider with which a session goes on, unless the person has proved there just now who they are.
-    fn proved_earlier(&self, person: &Principal) -> Option<Earlier> {
-        let noted = Authentication::of(person)
-            .upstream()
-            .filter(|noted| !noted.is_fresh)?;
+    fn proved_earlier(&self, person: &User) -> Option<Earlier> {
+        let noted = person.login.upstream().filter(|noted| !noted.is_fresh)?;
         let tickets = &self.sso.tickets;
         let ago = noted
             .proved_at
@@ -244,12 +241,10 @@ impl RequestContext<'_> {
         let (present, can_continue) = self.replaceable(&presented, &start.principal).await.unzip();
         let same_user = present
             .as_ref()
-            .filter(|old| is_same_user(&old.tgt.principal, &start.principal));
+            .filter(|old| old.tgt.principal.is_same_account(&start.principal));
         let family = same_user.and_then(|old| self.family_to_join(old, &start.principal));
-        let is_successor =
-            same_user.is_some_and(|old| Authentication::of(&old.tgt.principal).is_successor());
-        AuthenticationMut::of(&mut start.principal)
-            .set_family(family.clone().filter(|_| is_successor));
+        let is_successor = same_user.is_some_and(|old| old.tgt.principal.login.family.is_some());
+        start.principal.login.family = family.clone().filter(|_| is_successor);
         let remember_me = tickets.policy().of_session(start.remember_me).1;
         let target = asked.target.as_ref();
         let enough = |session| {
@@ -262,7 +257,7 @@ impl RequestContext<'_> {
             && session.tgt.principal == start.principal
             && session.tgt.remember_me == remember_me
             && session.is_young(tickets.now())
-            && !(Authentication::of(&start.principal).has_verified_factor()
+            && !(start.principal.login.has_verified_factor()
                 && tickets.now() > session.created + FRESH_MS)
         {
             return Ok(CreatedSession {
@@ -270,7 +265,7 @@ impl RequestContext<'_> {
                 ticket: None,
             });
         }
-        AuthenticationMut::of(&mut start.principal).set_family(family);
+        start.principal.login.family = family;
         let begun = create_session(self, start, present.as_ref(), at).await?;
         if let Some(old) = present {
             self.replace(old, &begun.session).await;
@@ -280,36 +275,31 @@ impl RequestContext<'_> {
 
     /// The session that a new one replaces, and whether the login could go on with it. If its cookie is bound to another
     /// address or browser, only the same user can replace it. Otherwise their old session would count against their limit.
-    async fn replaceable(
-        &self,
-        presented: &Presented,
-        user: &Principal,
-    ) -> Option<(Session, bool)> {
+    async fn replaceable(&self, presented: &Presented, user: &User) -> Option<(Session, bool)> {
         let is_bound_here = matches!(presented, Presented::Session { .. });
         let (old, is_live) = match gate::look_up(self, presented.held()?).await {
             Found::Live(old) => (*old, true),
             Found::Idle(old) => (*old, false),
             Found::Gone | Found::Unplaced | Found::Undecided => return None,
         };
-        (is_bound_here || is_same_user(&old.tgt.principal, user))
+        (is_bound_here || old.tgt.principal.is_same_account(user))
             .then_some((old, is_live && is_bound_here))
     }
 
     /// The family by which the tokens of `old` live on in the next session of its user.
-    fn family_to_join(&self, old: &Session, user: &Principal) -> Option<String> {
-        let before = Authentication::of(&old.tgt.principal);
+    fn family_to_join(&self, old: &Session, user: &User) -> Option<String> {
+        let before = &old.tgt.principal.login;
         // *Security*: with the password alone, they would escape the help desk's revocation of the bypass code.
-        let may_pass =
-            before.bypass_code_end().is_none() || Authentication::of(user).has_verified_factor();
+        let may_pass = before.bypass_code_end().is_none() || user.login.has_verified_factor();
         (may_pass && self.sso.tickets.is_read_by_all(gate::KNOWN_AS))
-            .then(|| before.family(old.key()))
+            .then(|| before.family_alias(old.key()))
     }
 
     /// Ends the browser's old session. If it belongs to the same user, the new session takes over its applications, and
     /// they get a logout request when that one ends. Otherwise they get it now.
     async fn replace(&self, old: Session, new: &Session) {
         let tickets = &self.sso.tickets;
-        let is_same_person = is_same_user(&old.tgt.principal, &new.tgt.principal);
+        let is_same_person = old.tgt.principal.is_same_account(&new.tgt.principal);
         let (mut visited, missing) = match tickets.replace_session(&old.id).await {
             Ok(replaced) => replaced,
             Err(error) => {
@@ -319,9 +309,13 @@ impl RequestContext<'_> {
                 return;
             }
         };
-        let owner = &old.tgt.principal.id;
+        let owner = &old.tgt.principal.name;
         let what = format!("{} replaced by a newer session", old.id.masked());
-        self.audit(Action::TicketGrantingTicketDestroyed, Some(owner), what);
+        self.audit(
+            Action::TicketGrantingTicketDestroyed,
+            Some(owner.as_str()),
+            what,
+        );
         if is_same_person {
             for (key, used) in &mut visited {
                 let service = self.sso.services.of_visit(*key, used);

@@ -28,10 +28,10 @@ use http::StatusCode;
 use super::gate::{self, accepts_session};
 use super::request::{ClientInfo, HttpRequest, RequestContext, set_cookie};
 use super::target::{LoginRefusal, NoTicket, Target};
-use castor_authn::spelling::folded;
 use castor_cluster::tickets::{Found, Retry, Session};
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::RegisteredService;
+use castor_user::{UserKey, UserName};
 use castor_util::boxed;
 use castor_web::cookies::{self, Presented};
 use castor_web::flow::FlowState;
@@ -56,7 +56,7 @@ pub struct LoginRequest {
     was_signed_in: bool,
     choose: Choose,
     /// The person of a session who is asked to sign in again.
-    person: Option<String>,
+    person: Option<UserName>,
     /// The interrupt of the login hook from which the browser returns.
     interrupt: Option<String>,
 }
@@ -241,7 +241,7 @@ impl RequestContext<'_> {
         let mut response = match &asked.target {
             _ if asked.flow.renew => self.sign_in_again(asked, session).await,
             None => {
-                let username = session.tgt.principal.id.clone();
+                let username = session.tgt.principal.name.to_string();
                 let page = Page::SignedIn { username };
                 self.page(StatusCode::OK, &page, &Needs::default())
             }
@@ -287,9 +287,9 @@ impl RequestContext<'_> {
     async fn signed_in_meanwhile(&self, asked: &LoginRequest, username: &str) -> Option<Response> {
         let presented = self.presented();
         let session = self.live_session().await?;
-        let typed = self.sso.config.load().authn.user_name(username);
-        let owner = &session.tgt.principal.id;
-        let is_same = typed.is_empty() || folded(typed) == folded(owner);
+        let typed = self.sso.config.load().authn.parse_typed_name(username);
+        let owner = &session.tgt.principal.name;
+        let is_same = typed.is_empty() || typed.key() == UserKey::of(owner.as_str());
         let target = asked.target.as_ref();
         let is_enough =
             target.is_none_or(|target| accepts_session(self, &session, &target.registered));
@@ -306,7 +306,7 @@ impl RequestContext<'_> {
     /// Asks somebody whose session is not enough.
     async fn sign_in_again(&self, asked: &LoginRequest, session: &Session) -> Response {
         let again = LoginRequest {
-            person: Some(session.tgt.principal.id.clone()),
+            person: Some(session.tgt.principal.name.clone()),
             ..asked.clone()
         };
         self.without_session(&again).await

@@ -2,31 +2,39 @@
 //! a name that somebody had before must not get their factors, nor set up new ones as if there were none.
 
 use axum::response::Response;
-use castor_proto::ticket::Principal;
 
 use super::LoginRequest;
 use crate::factors::{Factors, Whose};
 use crate::sign_in::gate::is_site;
 use crate::sign_in::request::RequestContext;
 use crate::sign_in::target::Target;
-use castor_authn::Identity;
 use castor_cluster::tickets::Session;
 use castor_services::RegisteredService;
-use castor_services::authentication::Authentication;
 use castor_services::factors::Factor;
+use castor_user::{AccountId, User};
 use castor_util::boxed;
 use castor_web::pages::{ErrorKind, FactorNotice};
 use castor_web::paths::ACCOUNT;
 
 impl RequestContext<'_> {
     /// Whether the factors under the name of somebody are theirs.
-    pub(in crate::sign_in) async fn whose(&self, user: &Principal, handler: &str) -> Whose {
+    pub(in crate::sign_in) async fn whose(&self, user: &User, handler: &str) -> Whose {
         let Some(factors) = &self.sso.factors else {
             return Whose::Own;
         };
         let identity = self.identify(user).await;
         let known = (handler, &identity);
-        factors.whose(&self.sso.authn, &user.id, known).await
+        factors.whose(&self.sso.authn, &user.name, known).await
+    }
+
+    /// Whether the factors under a user's name may be those of a user whose name differs in case.
+    pub(in crate::sign_in) fn may_share_record(&self, user: &User) -> bool {
+        let record = self
+            .sso
+            .factors
+            .as_ref()
+            .and_then(|factors| factors.of(&user.name).ok());
+        record.is_some_and(|record| record.may_be_of_namesake(&user.name))
     }
 
     /// Whether Castor has to find out whose factors somebody has before one of its own sites lets them in. An older node may have
@@ -34,8 +42,9 @@ impl RequestContext<'_> {
     pub(super) async fn is_unclear(&self, target: Option<&Target>, session: &Session) -> bool {
         let tgt = &session.tgt;
         let site = target.filter(|target| is_site(&target.registered));
-        let Some(site) = site.filter(|_| !Authentication::of(&tgt.principal).has_local_factor())
-        else {
+        let Some(site) = site.filter(|_| {
+            !tgt.principal.login.has_local_factor() || self.may_share_record(&tgt.principal)
+        }) else {
             return false;
         };
         let whose = self.whose(&tgt.principal, &tgt.handler).await;
@@ -66,7 +75,7 @@ impl RequestContext<'_> {
     pub(super) fn demanded(
         &self,
         registered: Option<&RegisteredService>,
-        principal: &Principal,
+        principal: &User,
         whose: Whose,
     ) -> Vec<Factor> {
         match registered.filter(|registered| registered.factors.of_owners) {
@@ -101,24 +110,25 @@ impl RequestContext<'_> {
     }
 
     /// Notes in the background whose factors these are, now that the person has shown or registered one.
-    pub fn bind(&self, factors: &Factors, user: &Principal) {
+    pub fn bind(&self, factors: &Factors, user: &User) {
         // After an upgrade all people are bound at their first sign-in. Whoever finds no turn is bound at a later one.
         let Some(turn) = factors.turn_to_bind() else {
             return;
         };
         let (factors, people) = (factors.clone(), self.sso.authn.clone());
         let (person, known) = (
-            user.id.clone(),
-            Authentication::of(user).account_id().map(str::to_owned),
+            user.name.clone(),
+            user.login.account_id.id().map(str::to_owned),
         );
         tokio::spawn(async move {
             let _turn = turn;
             let identity = match known {
-                Some(id) => Identity::Id(id),
+                Some(id) => AccountId::Known(id),
                 None => people.identify(&person).await,
             };
-            if let Identity::Id(id) = identity
+            if let AccountId::Known(id) = identity
                 && !factors.is_bound(&person, &id)
+                && factors.may_bind(&people, &person).await
                 && let Err(error) = factors.bind(&person, &id).await
             {
                 tracing::warn!(%error, "the owner of second factors could not be recorded; will retry at the next \

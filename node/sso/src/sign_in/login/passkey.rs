@@ -5,7 +5,7 @@
 
 use axum::response::Response;
 use castor_factors::webauthn::{Assertion, Challenge, Proof, Purpose};
-use castor_proto::ticket::Principal;
+use castor_services::factors::Factor;
 use http::HeaderValue;
 
 use super::LoginRequest;
@@ -20,8 +20,8 @@ use crate::sign_in::request::{RequestContext, set_retry_after};
 use castor_authn::{Admission, Admitted, Rejection, Throttled};
 use castor_cluster::tickets::{Deciders, UsedOnce, VALUE_LIFE_MAX_MS};
 use castor_ops::audit::{Action, Reason, Why};
-use castor_services::authentication::{Authentication, AuthenticationMut};
 use castor_services::rules::is_selected;
+use castor_user::{FactorProof, LoginMethod, User, UserName};
 use castor_web::cookies;
 use castor_web::pages::{Failure, PasskeyFailure, PasskeyPart};
 
@@ -92,8 +92,9 @@ impl RequestContext<'_> {
     }
 
     /// Whether this person may sign in with a passkey. Somebody without an account here signs in at their provider.
-    pub fn allows_passkey(&self, person: &Principal) -> bool {
-        let has_account = Authentication::of(person)
+    pub fn allows_passkey(&self, person: &User) -> bool {
+        let has_account = person
+            .login
             .upstream()
             .is_none_or(|noted| noted.has_account);
         self.has_passkeys()
@@ -214,14 +215,14 @@ impl RequestContext<'_> {
                 factors.without_quorum().count_accepted(&person);
                 self.audit(
                     Action::AcceptedWithoutQuorum,
-                    Some(&person),
+                    Some(person.as_str()),
                     without_quorum::NOTE,
                 );
             }
             Ok(admitted)
         };
         judged.await.map_err(|denial| Denial {
-            who: Some(person.clone()),
+            who: Some(person.to_string()),
             ..denial
         })
     }
@@ -230,7 +231,7 @@ impl RequestContext<'_> {
     async fn use_challenge(
         &self,
         factors: &Factors,
-        user: &str,
+        user: &UserName,
         issued: Issued,
         challenge: &Challenge,
     ) -> Result<(Record, bool), Denial> {
@@ -284,7 +285,7 @@ impl RequestContext<'_> {
             Some(handle) => factors.of_handle(handle).await,
             // A key that the page has named need not say whose it is.
             None => match self.live_session().await {
-                Some(session) => factors.of(&session.tgt.principal.id).map(Some),
+                Some(session) => factors.of(&session.tgt.principal.name).map(Some),
                 None => Ok(None),
             },
         };
@@ -347,13 +348,13 @@ impl RequestContext<'_> {
                 "the password must be changed",
             ));
         }
-        let is_renamed = admitted.principal.id != record.person;
+        let is_renamed = admitted.principal.name != record.person;
         if is_renamed {
-            Self::is_in_force(factors, &record, &admitted.principal.id).await?;
+            Self::is_in_force(factors, &record, &admitted.principal.name).await?;
         }
         if proof.may_be_copied {
             let what = "its signature counter has not increased";
-            let who = Some(&*admitted.principal.id);
+            let who = Some(admitted.principal.name.as_str());
             self.audit(Action::SecurityKeyCopied, who, what);
         }
         // The record of somebody with a new name is about to move.
@@ -364,7 +365,7 @@ impl RequestContext<'_> {
     }
 
     /// The help desk resets the name that somebody has now. That ends the record under their last name, too.
-    async fn is_in_force(factors: &Factors, old: &Record, name: &str) -> Result<(), Denial> {
+    async fn is_in_force(factors: &Factors, old: &Record, name: &UserName) -> Result<(), Denial> {
         let new = factors.of_most(name).await.map_err(Denial::not_now)?;
         let is_own = new.owner.is_empty() || new.owner == old.owner;
         match new.pass.is_some() || is_own && new.is_guarded() {
@@ -384,10 +385,17 @@ impl RequestContext<'_> {
         let (handler, notice) = (admitted.handler, admitted.details.notice);
         let mut principal = to_principal(admitted);
         fit_into_session(self.sso, &mut principal);
-        self.sso.throttle.learn(&principal.id);
+        self.sso.throttle.learn(principal.name.as_str());
         let what = format!("{handler}: accepted, by passkey");
-        self.audit(Action::AuthenticationSuccess, Some(&principal.id), what);
-        AuthenticationMut::of(&mut principal).set_passkey();
+        self.audit(
+            Action::AuthenticationSuccess,
+            Some(principal.name.as_str()),
+            what,
+        );
+        principal.login.method = LoginMethod::Passkey { is_expired: false };
+        principal
+            .login
+            .set_factor(Factor::Key.id(), FactorProof::Presented);
         let known = Authenticated {
             told: notice.map(PageBefore::Password),
             ..self.start_login(principal, handler, wishes)
@@ -396,7 +404,7 @@ impl RequestContext<'_> {
     }
 
     /// Whether somebody who has just typed their password is offered a passkey.
-    pub(super) fn offers_passkey(&self, asked: &LoginRequest, person: &Principal) -> bool {
+    pub(super) fn offers_passkey(&self, asked: &LoginRequest, person: &User) -> bool {
         // A script could not answer.
         let accepted = self.headers.get(http::header::ACCEPT);
         let is_read = accepted.is_some_and(|kinds| kinds.as_bytes().starts_with(b"text/html"));
@@ -405,7 +413,7 @@ impl RequestContext<'_> {
         is_read
             && self.allows_passkey(person)
             && self.sso.config.load().passkeys.offer
-            && Authentication::of(person).provider().is_none()
+            && person.login.provider().is_none()
             && asked
                 .target
                 .as_ref()
@@ -416,7 +424,7 @@ impl RequestContext<'_> {
                 .sso
                 .factors
                 .as_ref()
-                .is_some_and(|all| all.of(&person.id).is_ok_and(can_make))
+                .is_some_and(|all| all.of(&person.name).is_ok_and(can_make))
     }
 
     /// The cookie that goes with the offer.

@@ -74,8 +74,8 @@ impl RequestContext<'_> {
                     remember_me: session.tgt.remember_me,
                     warn: cookies::warns(self.headers),
                 };
-                let username = &session.tgt.principal.id;
-                self.new_password_form(asked, username, wishes, (None, None))
+                let username = &session.tgt.principal.name;
+                self.new_password_form(asked, username.as_str(), wishes, (None, None))
             }
             None => self.form(asked, None, ""),
         }
@@ -93,23 +93,22 @@ impl RequestContext<'_> {
         if wanted.new != wanted.again {
             return again(NotTaken::Differ);
         }
-        // *Security*: only a user with the right password learns of the revocation.
-        if self.is_form_revoked(username, &wanted.execution)
-            && matches!(
-                self.judge_credentials(username, old, asked.address()).await,
-                CredentialResult::Accepted { .. } | CredentialResult::Account { .. }
-            )
-        {
-            return self.form(asked, Some(Failure::Expired), username);
+        if self.is_form_revoked(username, &wanted.execution) {
+            // *Security*: only a user with the right password finds out about the revocation.
+            return match self.judge_credentials(username, old, asked.address()).await {
+                CredentialResult::Accepted { .. } | CredentialResult::Account { .. } => {
+                    self.form(asked, Some(Failure::Expired), username)
+                }
+                CredentialResult::Rejected | CredentialResult::Missing => again(NotTaken::WrongOld),
+                CredentialResult::Throttled(throttled) => {
+                    self.refuse_throttled(asked, username, &throttled)
+                }
+                CredentialResult::NotNow => self.error(ErrorKind::Busy),
+            };
         }
         let changed = match self.judge_new_password(username, old, &wanted.new).await {
             Ok(changed) => changed,
-            Err(Throttled { seconds, .. }) => {
-                let failure = Failure::Throttled { seconds };
-                let mut response = self.form(asked, Some(failure), username);
-                set_retry_after(&mut response, seconds);
-                return response;
-            }
+            Err(throttled) => return self.refuse_throttled(asked, username, &throttled),
         };
         match changed {
             NewPassword::Taken => {}
@@ -118,18 +117,46 @@ impl RequestContext<'_> {
             NewPassword::NotHere => return again(NotTaken::NotHere),
             NewPassword::NotNow => return self.error(ErrorKind::Busy),
         }
-        let at = asked.address();
-        let judged = self.judge_credentials(username, &wanted.new, at).await;
-        let typed = self.sso.config.load().authn.user_name(username);
-        let (who, revocation) = match &judged {
-            CredentialResult::Accepted { principal, .. } => {
-                (principal.id.as_str(), Revocation::of_user(&principal.id))
-            }
-            _ => (typed, Revocation::of_typed_name(typed)),
+        self.log_in_after_change(asked, username, &wanted.new, wishes)
+            .await
+    }
+
+    fn refuse_throttled(
+        &self,
+        asked: &LoginRequest,
+        username: &str,
+        throttled: &Throttled,
+    ) -> Response {
+        let seconds = throttled.seconds;
+        let mut response = self.form(asked, Some(Failure::Throttled { seconds }), username);
+        set_retry_after(&mut response, seconds);
+        response
+    }
+
+    /// Ends what the old password has begun, and logs in with the new one.
+    async fn log_in_after_change(
+        &self,
+        asked: &LoginRequest,
+        username: &str,
+        password: &str,
+        wishes: Wishes,
+    ) -> Response {
+        let judged = self
+            .judge_credentials(username, password, asked.address())
+            .await;
+        let typed = self.sso.config.load().authn.parse_typed_name(username);
+        let (user, revocation) = match &judged {
+            CredentialResult::Accepted { principal, .. } => (
+                Some(principal.name.clone()),
+                Revocation::of_user(principal.name.as_str()),
+            ),
+            _ => (None, Revocation::of_typed_name(typed.as_str())),
         };
         let revoked = revocation.publish(&self.sso.replica).await;
-        if let Some(factors) = &self.sso.factors {
-            factors.forget_browsers(who).await;
+        if let Some(factors) = &self.sso.factors
+            && let Some(user) = user.or_else(|| Some(factors.find(&typed).ok()?.person))
+        {
+            factors.forget_browsers(&user).await;
         }
         if let Err(error) = revoked {
             // Log reference: tickets/session-end
@@ -137,17 +164,15 @@ impl RequestContext<'_> {
         }
         match judged {
             CredentialResult::Accepted {
-                principal,
-                handler,
-                start,
-                ..
+                principal, handler, ..
             } => {
-                // This login has the new password, so its own revocation must not end it.
+                // This login has the new password, so its own revocation must not end it. Nor must a directory
+                // replica that still has the old change time.
                 let start = LoginStart::new(
                     &self.sso.replica,
-                    &principal.id,
+                    &principal.name,
                     self.sso.tickets.now(),
-                    start.password,
+                    None,
                 );
                 self.signed_in(asked, Authenticated::new(principal, handler, wishes, start))
                     .await
@@ -164,7 +189,15 @@ impl RequestContext<'_> {
     /// Whether the user's pending logins were revoked after the form was shown.
     fn is_form_revoked(&self, username: &str, execution: &str) -> bool {
         let replica = &self.sso.replica;
-        let revoked = find_revocation(replica, self.sso.config.load().authn.user_name(username));
+        let revoked = find_revocation(
+            replica,
+            self.sso
+                .config
+                .load()
+                .authn
+                .parse_typed_name(username)
+                .as_str(),
+        );
         let now = replica.now();
         FlowState::open(
             execution,

@@ -19,7 +19,6 @@ use crate::sign_in::target::{NoTicket, Target};
 use castor_cluster::tickets::Session;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::access::Access;
-use castor_services::authentication::authenticated_at;
 use castor_services::oidc::OFFLINE_ACCESS;
 use castor_url::Url;
 use castor_web::cookies;
@@ -80,8 +79,11 @@ impl RequestContext<'_> {
         {
             return None;
         }
-        let disclosed =
-            self.not_allowed(target, &tgt.principal, authenticated_at(tgt).unwrap_or(0));
+        let disclosed = self.not_allowed(
+            target,
+            &tgt.principal,
+            tgt.authentication_time().unwrap_or(0),
+        );
         match (disclosed.await, consent) {
             (Some(disclosed), Consent::Given(shown)) if shown == Some(disclosed.digest()) => {
                 self.allow(&tgt.principal, &disclosed).await;
@@ -148,7 +150,7 @@ impl RequestContext<'_> {
                 action,
                 service,
                 address,
-                username: session.tgt.principal.id.clone(),
+                username: session.tgt.principal.name.to_string(),
                 other_account_url: target
                     .onward
                     .with_other_account(self)
@@ -198,7 +200,7 @@ impl RequestContext<'_> {
         match &asked.target {
             Some(target) if failure.is_none() => {
                 let session = self.live_session().await;
-                let who = session.as_ref().map(|one| one.tgt.principal.id.as_str());
+                let who = session.as_ref().map(|one| one.tgt.principal.name.as_str());
                 let why = Why::new(Reason::ConsentDeclined, Some(&target.address));
                 self.audit_refusal(Action::ConsentDeclined, who, target.address.clone(), why);
                 let mut response = target.onward.send_back(self, NoTicket::Declined);

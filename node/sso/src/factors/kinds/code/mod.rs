@@ -186,7 +186,7 @@ impl Kind for Apps {
 
     fn offer(&self, page: &Asking<'_>) -> Option<Value> {
         let secret = Secret::read(&page.seed.secret).ok()?;
-        let address = secret.address(&issuer(page), page.person);
+        let address = secret.address(&issuer(page), page.person.as_str());
         let picture = totp::picture(&address);
         Some(context! {
             picture => picture.map(|picture| Value::from_safe_string(picture.to_string())),

@@ -18,6 +18,7 @@ use castor_cluster::documents::{Documents, SECOND_FACTOR};
 use castor_config::Config;
 use castor_ops::audit::Action;
 use castor_services::factors::Factor;
+use castor_user::UserName;
 use castor_util::words::hexadecimal;
 
 pub use party::{relying_party, work_here};
@@ -156,7 +157,7 @@ impl Kind for Keys {
         let party = relying_party(page.config)?;
         let person = Person {
             handle: &bytes(&page.seed.handle),
-            name: page.person,
+            name: page.person.as_str(),
             credentials: &page.record.credentials(),
         };
         let options = party.creation_options(&person, purpose(page.seed), &challenge(page.seed)?);
@@ -239,7 +240,7 @@ fn purpose(seed: &Seed) -> Purpose {
 pub fn signals(config: &Config, record: &Record, is_complete: bool) -> Option<String> {
     let person = Person {
         handle: &bytes(&record.handle),
-        name: &record.person,
+        name: record.person.as_str(),
         credentials: &record.credentials(),
     };
     let party = relying_party(config).filter(|_| !record.handle.is_empty())?;
@@ -300,7 +301,7 @@ impl Record {
     fn answered(&self, party: &RelyingParty, answer: &str, challenge: &Challenge) -> Option<Proof> {
         let person = Person {
             handle: &bytes(&self.handle),
-            name: &self.person,
+            name: self.person.as_str(),
             credentials: &self.credentials(),
         };
         Assertion::read(answer)
@@ -314,7 +315,7 @@ impl Factors {
     /// Verifies the registration of a key for a person. Nobody else may have it.
     async fn new_key(
         &self,
-        person: &str,
+        person: &UserName,
         (party, purpose): (&RelyingParty, Purpose),
         answer: &str,
         challenge: &Challenge,
@@ -344,7 +345,9 @@ impl Factors {
             known.map(|known| known.clone_from(shown)).is_some()
         };
         if note(&mut record.clone())
-            && let Err(error) = self.change(&record.person, &record.person, note).await
+            && let Err(error) = self
+                .change(&record.person, record.person.as_str(), note)
+                .await
         {
             tracing::warn!(%error, "the signature counter of a security key was not stored");
         }

@@ -16,11 +16,8 @@ use crate::sign_in::gate::{fit_into_session, to_principal};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use castor_config::upstream::HANDLER;
 use castor_ops::audit::Action;
-use castor_proto::ticket::Principal;
-use castor_services::authentication::{
-    Authentication, AuthenticationMut, FactorProof, Unknown, UpstreamLogin,
-};
 use castor_services::roles::find_upstream_roles;
+use castor_user::{AttributeOrigin, FactorProof, LoginMethod, UpstreamLogin, User};
 use castor_web::cookies;
 
 /// For what a provider is asked once more.
@@ -178,7 +175,7 @@ impl RequestContext<'_> {
         for _ in 0..=usize::from(attempt.request.entity.is_some()) {
             self.sso.upstreams.starts().end(self.own_address());
         }
-        let who = Some(known.principal.id.as_str());
+        let who = Some(known.principal.name.as_str());
         self.sso.upstreams.count_end(provider, None, self.date());
         self.audit(Action::AuthenticationEventTriggered, None, provider.name());
         self.audit(Action::AuthenticationSuccess, who, what);
@@ -222,9 +219,8 @@ impl RequestContext<'_> {
         asked: &LoginRequest,
         known: &Authenticated,
     ) -> Option<Response> {
-        let marks = Authentication::of(&known.principal);
-        let (name, login) = (marks.provider()?, marks.upstream()?);
-        let Some(provider) = self.sso.upstreams.find(name) else {
+        let login = known.principal.login.upstream()?;
+        let Some(provider) = self.sso.upstreams.find(&login.provider) else {
             return Some(self.form(asked, None, ""));
         };
         let request = Request {
@@ -255,34 +251,37 @@ impl RequestContext<'_> {
         let proved_at = claims
             .proved_at
             .map(|date| u64::try_from(date.as_millisecond()).unwrap_or(0));
-        let login = UpstreamLogin {
-            proved_at,
-            is_fresh: provider.is_fresh(&attempt.request, claims),
-            has_account: handler != HANDLER,
-            added: person
-                .added
-                .iter()
-                .chain(person.unknown.iter().map(|(name, _)| name))
-                .cloned()
-                .collect(),
-            has_factor: person.factor.is_some(),
-            logout: self.seal_remote_session(&claims.session),
-        };
-        let mut marks = AuthenticationMut::of(&mut principal);
+        let is_fresh = provider.is_fresh(&attempt.request, claims);
         let aliases = claims
             .aliases
             .iter()
             .cloned()
             .chain(self.alias_of_attempt(provider, &attempt.request.state));
-        marks.set_upstream(provider.name(), &login, aliases.collect());
-        for (attribute, cause) in &person.unknown {
-            marks.add_unknown(Unknown::new(attribute, *cause));
+        principal.login.method = LoginMethod::Upstream(Box::new(UpstreamLogin {
+            provider: provider.name().to_owned(),
+            proved_at,
+            is_fresh,
+            has_account: handler != HANDLER,
+            has_factor: person.factor.is_some(),
+            logout: self.seal_remote_session(&claims.session),
+            aliases: aliases.collect(),
+        }));
+        // An attribute that several claims feed can be both unknown and present.
+        for (name, cause) in person.unknown {
+            principal
+                .attributes
+                .add(AttributeOrigin::Idp, &name, Err(cause));
+        }
+        for (name, values) in person.added {
+            principal
+                .attributes
+                .add(AttributeOrigin::Idp, &name, Ok(values));
         }
         if let Some(factor) = &person.factor {
-            marks.set_factor(factor, FactorProof::Presented);
-            if let Some(date) = proved_at.filter(|_| !login.is_fresh) {
+            principal.login.set_factor(factor, FactorProof::Presented);
+            if let Some(date) = proved_at.filter(|_| !is_fresh) {
                 let tickets = &self.sso.tickets;
-                marks.set_factor_time(
+                principal.login.set_factor_time(
                     tickets
                         .now()
                         .saturating_sub(tickets.date_now().saturating_sub(date)),
@@ -291,7 +290,7 @@ impl RequestContext<'_> {
         }
         fit_into_session(self.sso, &mut principal);
         if handler != HANDLER {
-            self.sso.throttle.learn(&principal.id);
+            self.sso.throttle.learn(principal.name.as_str());
         }
         let wishes = Wishes {
             remember_me: false,
@@ -307,11 +306,11 @@ impl RequestContext<'_> {
     }
 
     /// Lets the help desk know that this user is an operator, also while they are not logged in.
-    async fn remember_roles(&self, provider: &Provider, user: &Principal) {
+    async fn remember_roles(&self, provider: &Provider, user: &User) {
         let granted = find_upstream_roles(user, &self.sso.config.load());
         if let Some(factors) = &self.sso.factors
             && let Err(error) = factors
-                .remember_upstream_roles(&user.id, provider.name(), &granted)
+                .remember_upstream_roles(&user.name, provider.name(), &granted)
                 .await
         {
             tracing::warn!(%error, "the roles that an IdP has granted were not stored; the next login tries again");
@@ -330,7 +329,7 @@ impl RequestContext<'_> {
         let mut person = known.principal.clone();
         self.mark_exemption(&mut person);
         let registered = asked.target.as_ref().map(|target| &*target.registered);
-        if self.missing_factors(registered, &person).is_empty() || self.is_guarded(&person.id) {
+        if self.missing_factors(registered, &person).is_empty() || self.is_guarded(&person.name) {
             return Need::Nothing;
         }
         // Whoever sits at a browser that was left open must not set up a first factor.
@@ -381,9 +380,9 @@ fn trial(claims: Claims, found: Result<Person, Failure>) -> UpstreamTrial {
     };
     match found {
         Ok(person) => UpstreamTrial {
-            user: Some(person.account.principal.id),
+            user: Some(person.account.principal.name.into()),
             account: (person.account.handler != HANDLER).then(|| person.account.handler.to_owned()),
-            attributes: person.account.principal.attributes,
+            attributes: [person.account.principal.attributes.into(), person.added].concat(),
             factor: person.factor,
             ..sent
         },

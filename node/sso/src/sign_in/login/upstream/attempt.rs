@@ -4,19 +4,19 @@
 use std::time::Duration;
 
 use axum::response::Response;
-use castor_proto::ticket::{Principal, TicketId, Tst};
+use castor_proto::ticket::{TicketId, Tst};
 use castor_upstream::{Cause, Failure, Hop, Provider, Request};
 use serde::{Deserialize, Serialize};
 
 use super::super::attempt::{ATTEMPT_COOKIE, attempt_cookie, digest};
 use super::super::warn::Consent;
 use super::super::{LoginRequest, asked_by_query};
-use super::ways::{self, anybody};
+use super::ways;
 use super::{KNOWN_AS, OTHER_ACCOUNT};
 use crate::sign_in::gate;
 use crate::sign_in::request::{ClientInfo, RequestContext, set_cookie};
 use castor_cluster::tickets::{Found, Session, TicketError};
-use castor_services::authentication::Authentication;
+use castor_user::User;
 use castor_util::words::hexadecimal;
 use castor_web::flow::FlowState;
 use castor_web::language::Tag;
@@ -100,9 +100,8 @@ impl RequestContext<'_> {
         let trial = form::only(query.unwrap_or_default().as_bytes(), TRIAL);
         let trial = trial.filter(|id| id.len() <= TRIAL_MAX);
         let session = self.live_session().await;
-        let is_from_there = |session: Session| {
-            Authentication::of(&session.tgt.principal).provider() == Some(provider.name())
-        };
+        let is_from_there =
+            |session: Session| session.tgt.principal.login.provider() == Some(provider.name());
         let is_enough = session.is_some_and(is_from_there) && !self.must_force(&asked, provider);
         let other_account =
             form::only(query.unwrap_or_default().as_bytes(), OTHER_ACCOUNT).is_some();
@@ -127,14 +126,11 @@ impl RequestContext<'_> {
         session: &Session,
     ) -> Option<Response> {
         let person = self.principal_for_request(&session.tgt.principal);
-        let provider = self
-            .sso
-            .upstreams
-            .find(Authentication::of(&person).provider()?)?;
+        let provider = self.sso.upstreams.find(person.login.provider()?)?;
         let request = Request {
             contexts: self.demand(&provider, asked, &person)?,
             entity: self
-                .remote_session(&Authentication::of(&person).upstream()?.logout)
+                .remote_session(&person.login.upstream()?.logout)
                 .and_then(|it| it.entity),
             ..Request::default()
         };
@@ -151,11 +147,11 @@ impl RequestContext<'_> {
         &self,
         provider: &Provider,
         asked: &LoginRequest,
-        person: &Principal,
+        person: &User,
     ) -> Option<Vec<String>> {
         let registered = asked.target.as_ref().map(|target| &*target.registered);
         let contexts = provider.contexts_for(&self.missing_factors(registered, person));
-        (!contexts.is_empty() && !self.is_guarded(&person.id)).then_some(contexts)
+        (!contexts.is_empty() && !self.is_guarded(&person.name)).then_some(contexts)
     }
 
     /// Sends the browser to a provider. `attempt` has what stays of an earlier one.
@@ -167,7 +163,7 @@ impl RequestContext<'_> {
     ) -> Response {
         let cookie = self.attempt_value();
         if !attempt.has_demanded {
-            let mut anybody = anybody();
+            let mut anybody = User::default();
             self.mark_exemption(&mut anybody);
             attempt.request.contexts = self.demand(provider, asked, &anybody).unwrap_or_default();
             attempt.has_demanded = !attempt.request.contexts.is_empty();

@@ -3,7 +3,6 @@
 use axum::response::{IntoResponse as _, Response};
 use castor_proto::seal::Purpose;
 use castor_proto::seal::aead::SealedValue;
-use castor_proto::ticket::Principal;
 use castor_upstream::{Hop, LOGOUT_PARAMETER, Message, Provider, RemoteSession};
 use http::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
@@ -15,7 +14,7 @@ use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::slo::FrontNotice;
 use castor_config::upstream::SignOut;
 use castor_ops::audit::{Action, Reason, Why};
-use castor_services::authentication::Authentication;
+use castor_user::User;
 use castor_util::words::hexadecimal;
 use castor_web::cookies::Presented;
 use castor_web::pages::{ErrorKind, ProviderSession};
@@ -104,16 +103,13 @@ impl RequestContext<'_> {
     }
 
     /// Adds to the outcome of a logout what is to happen at the person's provider.
-    pub(in crate::sign_in) async fn leave_provider(
-        &self,
-        person: &Principal,
-        outcome: &mut Outcome,
-    ) {
-        let provider = Authentication::of(person)
+    pub(in crate::sign_in) async fn leave_provider(&self, person: &User, outcome: &mut Outcome) {
+        let provider = person
+            .login
             .provider()
             .and_then(|name| self.sso.upstreams.find(name));
         let provider = provider.filter(|provider| provider.has_sessions());
-        let Some((provider, noted)) = provider.zip(Authentication::of(person).upstream()) else {
+        let Some((provider, noted)) = provider.zip(person.login.upstream()) else {
             return;
         };
         let (title, wanted) = (self.title_of(&provider), provider.settings.sign_out);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::response::Response;
-use castor_proto::ticket::Principal;
 use castor_upstream::{NAME_PARAMETER, Provider};
 use http::HeaderValue;
 
@@ -11,8 +10,8 @@ use super::super::LoginRequest;
 use super::KNOWN_AS;
 use super::attempt::Attempt;
 use crate::sign_in::request::RequestContext;
-use castor_services::authentication::{Authentication, AuthenticationMut, UpstreamLogin};
 use castor_services::participation::SessionFacts;
+use castor_user::{LoginMethod, User};
 use castor_web::cookies;
 use castor_web::form::{Form, encode};
 use castor_web::pages::WayIn;
@@ -69,12 +68,8 @@ impl LoginRequest {
 impl RequestContext<'_> {
     /// Whether the application cares how long ago somebody has proved who they are.
     pub(super) fn must_force(&self, asked: &LoginRequest, provider: &Provider) -> bool {
-        let mut anybody = anybody();
-        AuthenticationMut::of(&mut anybody).set_upstream(
-            provider.name(),
-            &UpstreamLogin::default(),
-            Vec::new(),
-        );
+        let mut anybody = User::default();
+        anybody.login.method = LoginMethod::at_idp(provider.name());
         let long_ago = SessionFacts {
             principal: &anybody,
             authenticated_at: 0,
@@ -163,11 +158,8 @@ impl RequestContext<'_> {
     }
 
     /// Remembers in which way somebody has signed in.
-    pub(in crate::sign_in::login) fn remember_way(
-        &self,
-        person: &Principal,
-    ) -> Option<HeaderValue> {
-        match Authentication::of(person).provider() {
+    pub(in crate::sign_in::login) fn remember_way(&self, person: &User) -> Option<HeaderValue> {
+        match person.login.provider() {
             Some(name) => cookie(LAST_WAY, &encode(name), Some(LAST_WAY_LIFE)),
             None => self.forget(LAST_WAY),
         }
@@ -185,13 +177,5 @@ impl RequestContext<'_> {
     pub(super) fn forget(&self, name: &str) -> Option<HeaderValue> {
         let mut sent = cookies::values(self.headers, name);
         sent.next().and_then(|_| cookie(name, "", Some(0)))
-    }
-}
-
-/// Somebody about whom nothing is known yet.
-pub(super) fn anybody() -> Principal {
-    Principal {
-        id: String::new(),
-        attributes: Vec::new(),
     }
 }

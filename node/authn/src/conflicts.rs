@@ -1,0 +1,212 @@
+//! Names that belong to more than one account.
+//!
+//! The first source that has a name decides, and hides the account of a later one. That is allowed, and reported. A name that
+//! equals another account's only after Castor has normalized it is refused.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use castor_user::UserName;
+use castor_user::name::{is_equivalent, normalize_name};
+use castor_util::boxed;
+use moka::future::Cache;
+use tokio::sync::Semaphore;
+
+use super::{Authenticator, Chain, Rejection, Verdict};
+
+/// A user's logins cause one search of the other sources in this time.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+const CHECKED_MAX: u64 = 100_000;
+const CONCURRENT_CHECKS_MAX: usize = 2;
+
+/// Whether an account may use its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameCheck {
+    /// It may.
+    Free,
+    /// The name belongs, or may belong, to another account.
+    Taken,
+    /// A source does not answer.
+    Unavailable,
+}
+
+/// Who has a name that differs from a user's name only in case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Namesake {
+    /// It is another spelling of the user's own name.
+    SameAccount,
+    /// Another account has it.
+    OtherAccount,
+    /// No searchable source has it.
+    NotFound,
+    /// A source does not answer.
+    Unavailable,
+}
+
+/// The results of the checks after logins.
+#[derive(Clone)]
+pub(crate) struct ConflictLog {
+    has_conflict: Cache<(UserName, &'static str), bool>,
+    permits: Arc<Semaphore>,
+}
+
+impl Default for ConflictLog {
+    fn default() -> Self {
+        Self {
+            has_conflict: Cache::builder()
+                .max_capacity(CHECKED_MAX)
+                .time_to_live(CHECK_INTERVAL)
+                .build(),
+            permits: Arc::new(Semaphore::new(CONCURRENT_CHECKS_MAX)),
+        }
+    }
+}
+
+impl Chain {
+    /// Finds out whether the name in a stored document is that of `user`.
+    #[boxed]
+    pub async fn find_namesake(&self, stored: &str, user: &UserName) -> Namesake {
+        let mut result = Namesake::NotFound;
+        for source in self.handlers.load().iter() {
+            match source.admit(stored).await {
+                // An earlier source that does not answer may have the name.
+                Verdict::Accepted(account, _) if account.name == *user => {
+                    return if result == Namesake::NotFound {
+                        Namesake::SameAccount
+                    } else {
+                        result
+                    };
+                }
+                Verdict::Rejected(Rejection::UnknownUser) if !source.misses(stored) => {}
+                Verdict::Rejected(Rejection::UnknownUser)
+                | Verdict::Busy
+                | Verdict::Unavailable(_) => result = Namesake::Unavailable,
+                // The user's own account is active, so a disabled one is another.
+                Verdict::Accepted(..) | Verdict::Rejected(_) | Verdict::Told(_) => {
+                    return Namesake::OtherAccount;
+                }
+            }
+        }
+        result
+    }
+
+    /// Calls [`find_sources`] for the sources in force.
+    #[boxed]
+    pub async fn find_sources(&self, name: &str, except: Option<&str>) -> Vec<&'static str> {
+        let handlers = self.handlers.load();
+        let sources: Vec<_> = handlers.iter().map(Arc::as_ref).collect();
+        find_sources(&sources, name, except).await
+    }
+
+    /// The users for whom this node has recently logged a conflict, each with the source of the login.
+    pub fn recent_conflicts(&self) -> BTreeSet<(UserName, &'static str)> {
+        let checked = self.conflicts.has_conflict.iter();
+        checked
+            .filter(|(_, has_conflict)| *has_conflict)
+            .map(|(key, _)| (*key).clone())
+            .collect()
+    }
+
+    /// Searches the other sources in the background, so that their outage delays no login. Under load a later login does it.
+    pub(crate) fn report_conflict(&self, user: &UserName, source: &'static str) {
+        let key = (user.clone(), source);
+        if self.handlers.len() < 2 || self.conflicts.has_conflict.contains_key(&key) {
+            return;
+        }
+        let Ok(permit) = Arc::clone(&self.conflicts.permits).try_acquire_owned() else {
+            return;
+        };
+        let chain = self.clone();
+        tokio::spawn(async move {
+            let others = chain.find_sources(key.0.as_str(), Some(source)).await;
+            chain
+                .conflicts
+                .has_conflict
+                .insert(key, !others.is_empty())
+                .await;
+            if !others.is_empty() {
+                // Log reference: logins/name-conflict | A user has logged in whose name another source has too | `castor doctor`
+                // names the user; see [Name conflicts](../operating/passwords.md#name-conflicts)
+                tracing::warn!(
+                    source,
+                    others = others.join(", "),
+                    "several account sources have the same user name"
+                );
+            }
+            drop(permit);
+        });
+    }
+}
+
+/// Checks the name of the account that the source at `position` has found for `typed`.
+pub async fn check_name(
+    sources: &[&dyn Authenticator],
+    position: usize,
+    typed: &str,
+    name: &UserName,
+    stored_name: Option<&str>,
+) -> NameCheck {
+    let name = normalize_name(name.as_str());
+    let is_changed = stored_name.is_some_and(|stored| stored != name);
+    for (index, source) in sources.iter().enumerate() {
+        let is_taken = if index == position {
+            if !is_changed || is_equivalent(typed, &name) {
+                continue;
+            }
+            match source.admit(&name).await {
+                Verdict::Accepted(_, owner) => Some(owner.stored_name.as_deref() != stored_name),
+                Verdict::Rejected(_) | Verdict::Told(_) => Some(true),
+                Verdict::Busy | Verdict::Unavailable(_) => return NameCheck::Unavailable,
+            }
+        } else if is_changed || (index < position && typed != name) {
+            source.knows(&name).await
+        } else {
+            // An earlier source was asked for this name already, and a later one has a lower priority.
+            continue;
+        };
+        match is_taken {
+            Some(true) => return NameCheck::Taken,
+            None if !source.is_optional() => return NameCheck::Unavailable,
+            Some(false) | None => {}
+        }
+    }
+    NameCheck::Free
+}
+
+/// The searchable sources that have this name in any case. Those that do not answer are left out.
+pub async fn find_sources(
+    sources: &[&dyn Authenticator],
+    name: &str,
+    except: Option<&str>,
+) -> Vec<&'static str> {
+    let mut found = Vec::new();
+    for source in sources {
+        if Some(source.name()) != except
+            && source.finds_names()
+            && source.has_name(name).await == Some(true)
+        {
+            found.push(source.name());
+        }
+    }
+    found
+}
+
+pub(crate) fn log_refusal(handler: &str, stored_name: Option<&str>) {
+    if stored_name.is_some_and(|name| normalize_name(name) != name) {
+        // Log reference: logins/normalized-name | The stored name has surrounding white space, or is not in Unicode NFC | Correct
+        // the name in its source
+        tracing::error!(
+            handler,
+            "a login was refused, because the normalized user name may belong to another account"
+        );
+    } else {
+        // Log reference: logins/duplicate-name | The same user name is in the users file and a directory, or in two
+        // directories | Rename one of the users
+        tracing::error!(
+            handler,
+            "a user cannot sign in, because another person in an earlier directory or in the users file has \
+             the same user name: rename one of them, or choose another user_name"
+        );
+    }
+}

@@ -1,0 +1,401 @@
+//! The stored form of a [`User`] in sessions, proxy-granting tickets and pending logins.
+//!
+//! It is one list, in which login facts are entries with reserved names. Nodes of earlier releases read and write the same list,
+//! so it cannot change. No other module knows these names.
+//!
+//! An entry whose name begins with `castor:` has its data in the name, and no values. Release 0.1 does not know these entries,
+//! but it never releases an attribute without values.
+
+use std::mem::take;
+
+use castor_proto::ticket::{Principal, SessionOwner, Tgt, TicketKey};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::attributes::{Attribute, Attributes};
+use crate::name::to_skeleton;
+use crate::{
+    AccountId, AttributeOrigin, HookScope, LoginFacts, LoginMethod, SessionData, UnknownAttribute,
+    UnknownCause, UpstreamLogin, User, UserName,
+};
+
+const FACTOR: &str = "authnContextClass";
+/// Also set for a bypass code, so that release 0.1 allows no change of factors.
+const TRUSTED: &str = "isFromTrustedMultifactorAuthentication";
+const EXEMPT: &str = "bypassMultifactorAuthentication";
+const CREDENTIAL_TYPE: &str = "credentialType";
+const METHOD: &str = "authenticationMethod";
+const HANDLERS: &str = "successfulAuthenticationHandlers";
+const RELEASED: [&str; 6] = [FACTOR, TRUSTED, EXEMPT, CREDENTIAL_TYPE, METHOD, HANDLERS];
+/// The name of the IdP. It is not reserved after other logins, because accounts use it for other purposes.
+const CLIENT_NAME: &str = "clientName";
+
+const BYPASS_CODE: &str = "castorDayPass";
+/// Each value is `SERVICE TIME`.
+const DUO_WAIVERS: &str = "castorWithoutDuo";
+const PASSKEY: &str = "castorPasskey";
+const EXPIRED: &str = "expired";
+/// The name of the IdP, then [`StoredUpstream`] as JSON.
+const UPSTREAM: &str = "castorUpstream";
+const ALIASES: &str = SessionOwner::ALIASES;
+/// The prefix of one of the aliases.
+const FAMILY: &str = "castor:family=";
+const INTERNAL: [&str; 5] = [BYPASS_CODE, DUO_WAIVERS, PASSKEY, UPSTREAM, ALIASES];
+
+const PREFIX: &str = "castor:";
+const ACCOUNT_ID: &str = "castor:id=";
+const FACTOR_TIME: &str = "castor:factor-time=";
+const PROXY_SERVICE: &str = "castor:proxy-service=";
+/// Followed by `CAUSE:RESULTS:ATTRIBUTE`.
+const UNKNOWN: &str = "castor:unknown=";
+/// Followed by a service id, or by nothing for the whole session.
+const HOOK_PASSED: &str = "castor:hook=";
+const HOOK_MFA: &str = "castor:hook-mfa=";
+const HOOK_ATTRIBUTE: &str = "castor:hook-attribute=";
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct StoredUpstream {
+    proved_at: Option<u64>,
+    is_fresh: bool,
+    has_account: bool,
+    /// The attributes that came from the IdP, or that it withheld.
+    added: Vec<String>,
+    has_factor: bool,
+    logout: String,
+}
+
+/// A user in the JSON of a pending login.
+#[derive(Serialize, Deserialize)]
+struct StoredJson {
+    who: String,
+    attributes: Attributes,
+}
+
+impl Serialize for User {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Principal {
+            id: who,
+            attributes,
+        } = self.clone().encode();
+        StoredJson { who, attributes }.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for User {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let StoredJson {
+            who: id,
+            attributes,
+        } = StoredJson::deserialize(deserializer)?;
+        Ok(Self::decode(Principal { id, attributes }))
+    }
+}
+
+/// Whether an attribute name, in any spelling, is that of a login fact.
+pub fn is_reserved(name: &str) -> bool {
+    if name.is_ascii() {
+        is_reserved_ascii(name.trim())
+    } else {
+        is_reserved_ascii(&to_skeleton(name))
+    }
+}
+
+/// Whether it is that of a login fact that no service receives.
+pub fn is_internal(name: &str) -> bool {
+    let head = name.as_bytes().get(..PREFIX.len());
+    head.is_some_and(|head| head.eq_ignore_ascii_case(PREFIX.as_bytes()))
+        || INTERNAL.iter().any(|one| one.eq_ignore_ascii_case(name))
+}
+
+fn is_reserved_ascii(name: &str) -> bool {
+    is_internal(name) || RELEASED.iter().any(|one| one.eq_ignore_ascii_case(name))
+}
+
+pub(crate) fn is_login_fact(name: &str, login: &LoginFacts) -> bool {
+    is_reserved_ascii(name)
+        || (login.upstream().is_some() && name.eq_ignore_ascii_case(CLIENT_NAME))
+}
+
+impl SessionData {
+    /// Reads a stored session.
+    pub fn decode(tgt: Tgt) -> Self {
+        Self {
+            principal: User::decode(tgt.principal),
+            authenticated_at: tgt.authenticated_at,
+            handler: tgt.handler,
+            remember_me: tgt.remember_me,
+            client_address: tgt.client_address,
+        }
+    }
+
+    /// Returns the stored form.
+    pub fn encode(self) -> Tgt {
+        Tgt {
+            principal: self.principal.encode(),
+            authenticated_at: self.authenticated_at,
+            handler: self.handler,
+            remember_me: self.remember_me,
+            client_address: self.client_address,
+        }
+    }
+}
+
+impl User {
+    /// Reads a user that Castor has stored. Every ticket does this, so it reuses the allocations.
+    ///
+    /// *Security*: the list is trusted. Attributes from anywhere else belong in an [`Account`](crate::Account).
+    pub fn decode(stored: Principal) -> Self {
+        let mut user = Self {
+            name: UserName::from_stored(stored.id),
+            ..Self::default()
+        };
+        let (mut present, mut aliases) = (stored.attributes, Vec::new());
+        present.retain_mut(|entry| {
+            if !is_reserved_ascii(&entry.0) {
+                return true;
+            }
+            match take(entry) {
+                (name, values) if name.starts_with(PREFIX) => {
+                    decode_prefixed(&mut user, name, values)
+                }
+                (name, values) if name == ALIASES => aliases = values,
+                (name, values) => decode_named(&mut user, &name, values),
+            }
+            false
+        });
+        if let Some(index) = aliases.iter().position(|alias| alias.starts_with(FAMILY)) {
+            user.login.family = Some(aliases.remove(index));
+        }
+        if let LoginMethod::Upstream(login) = &mut user.login.method {
+            login.aliases = aliases;
+            present.retain(|(name, _)| name != CLIENT_NAME);
+        }
+        user.attributes.present = present;
+        user
+    }
+
+    /// Returns the stored form.
+    pub fn encode(self) -> Principal {
+        let facts = encode_facts(&self);
+        let mut attributes = self.attributes.present;
+        attributes.retain(|(name, _)| !is_login_fact(name, &self.login));
+        attributes.extend(facts);
+        Principal {
+            id: self.name.into(),
+            attributes,
+        }
+    }
+}
+
+fn decode_prefixed(user: &mut User, mut name: String, values: Vec<String>) {
+    let (login, attributes) = (&mut user.login, &mut user.attributes);
+    let scope = |id: &str| id.parse().map_or(HookScope::Login, HookScope::Service);
+    if name == ACCOUNT_ID {
+        login.account_id = AccountId::NotSupported;
+    } else if name.starts_with(ACCOUNT_ID) {
+        name.drain(..ACCOUNT_ID.len());
+        login.account_id = AccountId::Known(name);
+    } else if let Some(time) = name.strip_prefix(FACTOR_TIME) {
+        login.factor_time = time.parse().ok();
+    } else if let Some(service) = name.strip_prefix(PROXY_SERVICE) {
+        login.proxy_service = service.parse().ok();
+    } else if let Some(id) = name.strip_prefix(HOOK_PASSED) {
+        login.hook_passed.push(scope(id));
+    } else if let Some(id) = name.strip_prefix(HOOK_MFA) {
+        login.hook_requires_mfa.push(scope(id));
+    } else if let Some(attribute) = name.strip_prefix(HOOK_ATTRIBUTE) {
+        attributes
+            .origins
+            .push((attribute.to_owned(), AttributeOrigin::Hook));
+    } else if let Some(unknown) = name.strip_prefix(UNKNOWN).and_then(decode_unknown) {
+        attributes.unknown.push(unknown);
+    } else {
+        login.unrecognized.push((name, values));
+    }
+}
+
+fn decode_named(user: &mut User, name: &str, values: Vec<String>) {
+    let login = &mut user.login;
+    let Some(first) = values.first() else { return };
+    match name {
+        FACTOR => login.factor_ids = values,
+        TRUSTED => login.is_factor_substituted = first == "true",
+        EXEMPT => login.is_exempt = true,
+        BYPASS_CODE => login.bypass_code_end = first.parse().ok(),
+        PASSKEY => {
+            login.method = LoginMethod::Passkey {
+                is_expired: first == EXPIRED,
+            }
+        }
+        DUO_WAIVERS => {
+            let waivers = values.iter().filter_map(|value| {
+                let (service, time) = value.split_once(' ')?;
+                service.parse().ok().zip(time.parse().ok())
+            });
+            login.duo_waivers = waivers.collect();
+        }
+        UPSTREAM => {
+            let stored = values
+                .get(1)
+                .and_then(|json| serde_json::from_str(json).ok());
+            let stored: StoredUpstream = stored.unwrap_or_default();
+            let added = stored
+                .added
+                .into_iter()
+                .map(|name| (name, AttributeOrigin::Idp));
+            user.attributes.origins.extend(added);
+            login.method = LoginMethod::Upstream(Box::new(UpstreamLogin {
+                provider: first.clone(),
+                proved_at: stored.proved_at,
+                is_fresh: stored.is_fresh,
+                has_account: stored.has_account,
+                has_factor: stored.has_factor,
+                logout: stored.logout,
+                aliases: Vec::new(),
+            }));
+        }
+        // It follows from the login method, or release 0.2 has accepted it from a source.
+        _ => {}
+    }
+}
+
+fn decode_unknown(data: &str) -> Option<UnknownAttribute> {
+    let (cause, rest) = data.split_once(':')?;
+    let (results, name) = rest.split_once(':')?;
+    let cause = match cause {
+        "large" => UnknownCause::TooLarge,
+        "withheld" => UnknownCause::Withheld,
+        "truncated" => UnknownCause::Truncated,
+        _ => UnknownCause::SourceDown,
+    };
+    Some(UnknownAttribute {
+        name: name.to_owned(),
+        cause,
+        results: results.to_owned(),
+    })
+}
+
+fn encode_unknown(unknown: &UnknownAttribute) -> String {
+    let cause = match unknown.cause {
+        UnknownCause::TooLarge => "large",
+        UnknownCause::Withheld => "withheld",
+        UnknownCause::Truncated => "truncated",
+        UnknownCause::SourceDown => "down",
+    };
+    format!("{UNKNOWN}{cause}:{}:{}", unknown.results, unknown.name)
+}
+
+/// Returns all entries that are not attributes.
+pub(crate) fn encode_facts(user: &User) -> Attributes {
+    let login = &user.login;
+    let (mut facts, mut aliases) = (login.to_attributes(), Vec::new());
+    match &login.method {
+        LoginMethod::Password => {}
+        LoginMethod::Passkey { is_expired } => {
+            facts.push(entry(PASSKEY, if *is_expired { EXPIRED } else { "true" }))
+        }
+        LoginMethod::Upstream(upstream) => {
+            let stored = StoredUpstream {
+                proved_at: upstream.proved_at,
+                is_fresh: upstream.is_fresh,
+                has_account: upstream.has_account,
+                added: list_names(user, AttributeOrigin::Idp).cloned().collect(),
+                has_factor: upstream.has_factor,
+                logout: upstream.logout.clone(),
+            };
+            facts.push((
+                UPSTREAM.to_owned(),
+                vec![
+                    upstream.provider.clone(),
+                    serde_json::json!(stored).to_string(),
+                ],
+            ));
+            aliases.clone_from(&upstream.aliases);
+        }
+    }
+    aliases.extend(login.family.clone());
+    let waivers = login
+        .duo_waivers()
+        .map(|(service, time)| format!("{service} {time}"));
+    for (name, values) in [(ALIASES, aliases), (DUO_WAIVERS, waivers.collect())] {
+        if !values.is_empty() {
+            facts.push((name.to_owned(), values));
+        }
+    }
+    facts.extend(
+        login
+            .bypass_code_end
+            .map(|until| entry(BYPASS_CODE, &until.to_string())),
+    );
+    facts.extend(
+        encode_prefixed(user)
+            .into_iter()
+            .map(|name| (name, Vec::new())),
+    );
+    facts.extend_from_slice(&login.unrecognized);
+    facts
+}
+
+fn encode_prefixed(user: &User) -> Vec<String> {
+    let login = &user.login;
+    let mut names = match &login.account_id {
+        AccountId::Known(id) => vec![format!("{ACCOUNT_ID}{id}")],
+        AccountId::NotSupported => vec![ACCOUNT_ID.to_owned()],
+        AccountId::Unknown => Vec::new(),
+    };
+    names.extend(user.attributes.unknown.iter().map(encode_unknown));
+    names.extend(
+        list_names(user, AttributeOrigin::Hook).map(|name| format!("{HOOK_ATTRIBUTE}{name}")),
+    );
+    for (prefix, scopes) in [
+        (HOOK_PASSED, &login.hook_passed),
+        (HOOK_MFA, &login.hook_requires_mfa),
+    ] {
+        names.extend(scopes.iter().map(|scope| match scope {
+            HookScope::Login => prefix.to_owned(),
+            HookScope::Service(id) => format!("{prefix}{id}"),
+        }));
+    }
+    names.extend(login.factor_time.map(|time| format!("{FACTOR_TIME}{time}")));
+    names.extend(login.proxy_service.map(|id| format!("{PROXY_SERVICE}{id}")));
+    names
+}
+
+pub(crate) fn encode_mfa_attributes(login: &LoginFacts) -> Attributes {
+    let mut all = Vec::new();
+    if login.is_exempt {
+        all.push(entry(EXEMPT, "true"));
+    }
+    if !login.factor_ids.is_empty() {
+        all.push((FACTOR.to_owned(), login.factor_ids.clone()));
+    }
+    if login.is_factor_substituted {
+        all.push(entry(TRUSTED, "true"));
+    }
+    all
+}
+
+pub(crate) fn encode_upstream_attributes(login: &UpstreamLogin) -> Attributes {
+    vec![
+        entry(CLIENT_NAME, &login.provider),
+        entry(CREDENTIAL_TYPE, "ClientCredential"),
+        entry(METHOD, UpstreamLogin::HANDLER),
+        entry(HANDLERS, UpstreamLogin::HANDLER),
+    ]
+}
+
+pub(crate) fn encode_family(key: TicketKey) -> String {
+    format!("{FAMILY}{:032x}", u128::from_be_bytes(key.0))
+}
+
+fn list_names(user: &User, origin: AttributeOrigin) -> impl Iterator<Item = &String> {
+    let origins = user.attributes.origins.iter();
+    origins.filter_map(move |(name, other)| (*other == origin).then_some(name))
+}
+
+fn entry(name: &str, value: &str) -> Attribute {
+    (name.to_owned(), vec![value.to_owned()])
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,247 @@
+//! User names, and every comparison of them.
+//!
+//! | comparison | ignores | use |
+//! |---|---|---|
+//! | `==` on [`UserName`] | nothing | ownership of sessions, tokens, consents and factors |
+//! | [`is_equivalent`] | the Unicode normalization form | names that a user or an operator has typed |
+//! | [`UserKey`] | also case | keys of stored documents, searches, and rules that only restrict |
+//! | [`to_skeleton`] | also accents and invisible characters | failure counters |
+//!
+//! Different users can have the same key and the same skeleton, so neither may grant anything.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use unicode_normalization::UnicodeNormalization as _;
+use unicode_normalization::char::is_combining_mark;
+
+/// The maximum length of a user name, in bytes.
+pub const USERNAME_MAX: usize = 256;
+
+/// The name of an account, as its source has confirmed it. The default is empty, which no account has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct UserName(String);
+
+/// A name from a form, a request or a command line. It may be an alias, a typo or a password, and identifies no user.
+#[derive(Clone)]
+pub struct TypedName(String);
+
+/// A case-folded name. Stored documents are found by it, and contain the exact name of their owner.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct UserKey(String);
+
+/// Why a text cannot be a user name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidUserName {
+    /// It is empty, or only white space.
+    #[error("the user name is empty")]
+    Empty,
+    /// It exceeds [`USERNAME_MAX`].
+    #[error("the user name is longer than {USERNAME_MAX} bytes")]
+    TooLong,
+    /// It contains a control character.
+    #[error("the user name contains a control character")]
+    ControlCharacter,
+}
+
+impl UserName {
+    /// Accepts the name of an account, unchanged. Only account sources call this; a test checks the callers.
+    ///
+    /// # Errors
+    /// [`InvalidUserName`]: refuse the login.
+    pub fn from_source(name: &str) -> Result<Self, InvalidUserName> {
+        validate(name).map(|()| Self(name.to_owned()))
+    }
+
+    /// Restores a name that Castor has stored. A test checks the callers.
+    pub fn from_stored(name: impl Into<String>) -> Self {
+        Self(name.into())
+    }
+
+    /// The name as text, for output and for queries.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// The key of the user's stored documents.
+    pub fn key(&self) -> UserKey {
+        UserKey::of(&self.0)
+    }
+}
+
+impl fmt::Display for UserName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl From<UserName> for String {
+    fn from(name: UserName) -> Self {
+        name.0
+    }
+}
+
+impl TypedName {
+    /// Drops surrounding white space, which phone keyboards add.
+    pub fn new(text: &str) -> Self {
+        Self(text.trim().to_owned())
+    }
+
+    /// Checks whether an account could have this name.
+    ///
+    /// # Errors
+    /// [`InvalidUserName`]: do not pass the name to a source.
+    pub fn validate(&self) -> Result<(), InvalidUserName> {
+        validate(&self.0)
+    }
+
+    /// Whether nothing was typed.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The name as text, for forms and for queries.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// The key under which to search stored documents.
+    pub fn key(&self) -> UserKey {
+        UserKey::of(&self.0)
+    }
+}
+
+impl fmt::Display for TypedName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl fmt::Debug for TypedName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TypedName(..)")
+    }
+}
+
+impl UserKey {
+    /// Folds a name. The result is part of the stored formats, and must never change.
+    pub fn of(name: &str) -> Self {
+        // Greek has a second lower-case sigma for the end of a word.
+        let lower = to_nfc(name).to_lowercase().replace('ς', "σ");
+        Self(to_nfc(&lower).into_owned())
+    }
+
+    /// The key as text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// The key as input to a hash.
+    pub fn as_bytes(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+}
+
+impl From<UserKey> for String {
+    fn from(key: UserKey) -> Self {
+        key.0
+    }
+}
+
+/// Converts to Unicode normalization form C. Keyboards send `é` as one character or as two.
+pub fn to_nfc(name: &str) -> Cow<'_, str> {
+    if name.is_ascii() {
+        Cow::Borrowed(name)
+    } else {
+        Cow::Owned(name.nfc().collect())
+    }
+}
+
+/// The name for which services and roles may take a stored name: trimmed, and in NFC. If it differs from the stored name, it
+/// may belong to another user.
+pub fn normalize_name(name: &str) -> Cow<'_, str> {
+    to_nfc(name.trim())
+}
+
+/// Whether a name begins or ends with white space, so that it cannot be typed.
+pub fn has_padding(name: &str) -> bool {
+    name.trim() != name
+}
+
+/// Lowers the case of a name from an IdP. Only ASCII changes, because Unicode would turn the Kelvin sign into `k`.
+pub fn to_lower_case(name: &str) -> String {
+    name.to_ascii_lowercase()
+}
+
+/// Whether two names differ at most in their Unicode normalization form.
+pub fn is_equivalent(one: &str, other: &str) -> bool {
+    one == other || to_nfc(one) == to_nfc(other)
+}
+
+/// The name as given, in NFC and in NFD, for a search in an exact index.
+pub fn unicode_forms(name: &str) -> BTreeSet<String> {
+    BTreeSet::from([name.to_owned(), name.nfc().collect(), name.nfd().collect()])
+}
+
+/// The name as the most tolerant directory compares it. An attacker gets no further guesses by varying the spelling.
+pub fn to_skeleton(name: &str) -> String {
+    let is_ignored = |c: &char| {
+        is_combining_mark(*c)
+            || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}'..='\u{2064}' | '\u{feff}')
+    };
+    let plain: String = name.nfkd().filter(|c| !is_ignored(c)).collect();
+    let words: Vec<&str> = plain.split_whitespace().collect();
+    UserKey::of(&words.join(" ")).0
+}
+
+fn validate(name: &str) -> Result<(), InvalidUserName> {
+    if name.trim().is_empty() {
+        Err(InvalidUserName::Empty)
+    } else if name.len() > USERNAME_MAX {
+        Err(InvalidUserName::TooLong)
+    } else if name.contains(char::is_control) {
+        Err(InvalidUserName::ControlCharacter)
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_comparison_ignores_only_what_it_documents() {
+        for (other, expected) in [
+            ("jos\u{e9}", [true, true, true, true]),
+            ("jose\u{301}", [false, true, true, true]),
+            ("JOS\u{c9}", [false, false, true, true]),
+            ("jos\u{e9} ", [false, false, false, true]),
+            ("\u{ff4a}o\u{200b}se", [false, false, false, true]),
+            ("j\u{43e}s\u{e9}", [false, false, false, false]),
+        ] {
+            let one = "jos\u{e9}";
+            let results = [
+                UserName::from_source(one) == UserName::from_source(other),
+                is_equivalent(one, other),
+                UserKey::of(one) == UserKey::of(other),
+                to_skeleton(one) == to_skeleton(other),
+            ];
+            assert_eq!(results, expected, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn invalid_names_are_refused() {
+        for (name, error) in [
+            (" ", InvalidUserName::Empty),
+            ("admin\nx", InvalidUserName::ControlCharacter),
+            (&"x".repeat(USERNAME_MAX + 1), InvalidUserName::TooLong),
+        ] {
+            assert_eq!(UserName::from_source(name), Err(error));
+        }
+    }
+}

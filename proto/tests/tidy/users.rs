@@ -1,0 +1,61 @@
+//! Only account sources and the readers of stored data turn text into a user. Rust's visibility cannot say that across crates.
+
+use crate::source::{File, Repository};
+
+/// Each item, and the files below `node` that may use it besides those of `castor-user`.
+const RESTRICTED: [(&str, &[&str]); 4] = [
+    (
+        "UserName::from_source",
+        &[
+            "authn/src/",
+            "upstream/src/identity.rs",
+            "upstream/src/rest.rs",
+        ],
+    ),
+    (
+        "UserName::from_stored",
+        &[
+            "commands/src/accounts/upstream.rs",
+            "operators/src/admin/consents.rs",
+            "operators/src/admin/owners.rs",
+            "src/app/leavers.rs",
+            "sso/src/factors/namesakes.rs",
+            "sso/src/factors/owners.rs",
+        ],
+    ),
+    (
+        "User::decode",
+        &[
+            "cluster/src/tickets/",
+            "operators/src/admin/saml.rs",
+            "services/src/testing.rs",
+            "src/app/",
+            "sso/src/sign_in/login/interrupt.rs",
+        ],
+    ),
+    // For passwords.
+    ("unicode_normalization", &["authn/src/spelling.rs"]),
+];
+
+pub(crate) fn check(repository: &Repository) -> Vec<String> {
+    let files =
+        repository.files(|file: &File| file.is_production() && !file.path.ends_with("tests.rs"));
+    let mut findings = Vec::new();
+    for (item, allowed) in RESTRICTED {
+        let users = files
+            .iter()
+            .filter(|file| file.production_text().contains(item));
+        let paths: Vec<&str> = users
+            .filter_map(|file| file.path.strip_prefix("node/"))
+            .collect();
+        assert!(!paths.is_empty(), "no file uses {item}");
+        for path in paths {
+            if !path.starts_with("user/") && !allowed.iter().any(|one| path.starts_with(one)) {
+                findings.push(format!(
+                    "node/{path}: uses {item}; take the user from an account source or a session"
+                ));
+            }
+        }
+    }
+    findings
+}
