@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod accounts;
 mod actuator;
 mod answers;
 #[path = "../common/mod.rs"]

@@ -31,7 +31,7 @@ fn free_place() -> SocketAddr {
 /// The directory, empty at first.
 pub(crate) struct Slapd {
     child: Child,
-    url: String,
+    pub(crate) url: String,
     at: SocketAddr,
     folder: tempfile::TempDir,
 }

@@ -1,0 +1,45 @@
+//! The guarantees that all account sources have in common.
+
+mod conflicts;
+mod conformance;
+#[allow(dead_code, reason = "shared with the system tests")]
+#[path = "../../system/support/database.rs"]
+mod database;
+#[allow(dead_code, reason = "shared with the tests of a node's process")]
+#[path = "../../node/support.rs"]
+mod process;
+#[allow(dead_code, reason = "shared with the system tests")]
+#[path = "../../system/support/program.rs"]
+mod program;
+pub(crate) mod sources;
+#[allow(dead_code, reason = "shared with the system tests")]
+#[path = "../../system/support/wait.rs"]
+mod wait;
+
+use serde_json::json;
+
+use crate::upstream::stage::definition;
+use crate::util::{Answer, Browser, Node};
+
+/// The login page of [`define_vault`].
+pub(crate) const VAULT: &str = "/cas/login?service=https://vault.example.edu/";
+pub(crate) const CONSOLE: &str = "/cas/console";
+
+/// A service that requires an authenticator app.
+pub(crate) fn define_vault() -> &'static str {
+    let policy = json!({ "multifactorAuthenticationProviders": ["mfa-gauth"] });
+    definition(41, "vault", json!({ "multifactorPolicy": policy }))
+}
+
+/// Requests a path, and follows redirects until one leads to a service.
+pub(crate) async fn visit(browser: &mut Browser, node: &Node, path: &str) -> Answer {
+    let mut path = path.to_owned();
+    for _ in 0..10 {
+        let answer = browser.get(&node.router, &path).await;
+        path = answer.header("location").to_owned();
+        if !path.starts_with("/cas/") {
+            return answer;
+        }
+    }
+    panic!("redirect loop at {path}");
+}

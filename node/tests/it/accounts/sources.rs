@@ -1,0 +1,208 @@
+//! Stores the same accounts in each kind of source.
+
+use std::io::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use castor_authn::password::{self, Cost};
+use castor_util::clock::Rng;
+use serde_json::json;
+use tempfile::NamedTempFile;
+
+use super::database::{Database, USER};
+use crate::util::slapd::Slapd;
+
+/// Names of login facts, in several spellings.
+pub(super) const RESERVED: [&str; 13] = [
+    "castor:hook-mfa=",
+    "Castor:hook-mfa=",
+    "CASTOR:id=file:1",
+    " castor:hook=",
+    "castorPasskey",
+    "castorPass\u{212a}ey",
+    "CASTORUPSTREAM",
+    "castorDayPass",
+    "authnContextClass",
+    "AuthnContextClass ",
+    "bypassMultifactorAuthentication",
+    "isFromTrustedMultifactorAuthentication",
+    "credentialType",
+];
+
+/// A key and a value, as for `--set`.
+pub(crate) type Setting = (&'static str, &'static str);
+
+/// An account as its source stores it. An empty value is missing there.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Account {
+    /// The password and the `mail` attribute. LDAP, SQL and REST also find the account by it.
+    pub(crate) key: String,
+    pub(crate) name: String,
+    /// The `memberOf` attribute.
+    pub(super) group: String,
+    /// The value of all attributes in [`RESERVED`].
+    pub(super) forged: String,
+}
+
+impl Account {
+    pub(crate) fn new(number: usize, name: &str) -> Self {
+        Self {
+            key: format!("u{number}@example.edu"),
+            name: name.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
+        let own = [("mail", &*self.key), ("memberOf", &*self.group)];
+        own.into_iter()
+            .chain(RESERVED.map(|name| (name, &*self.forged)))
+    }
+
+    fn hash_password(&self) -> String {
+        let cost = Cost {
+            memory_kib: 64,
+            passes: 1,
+            lanes: 1,
+        };
+        password::hash(&self.key, cost, &Rng::seeded(1)).unwrap()
+    }
+}
+
+pub(crate) fn write_users_file(accounts: &[Account]) -> (NamedTempFile, Setting) {
+    let mut file = NamedTempFile::new().unwrap();
+    for account in accounts {
+        let (name, hash) = (json!(account.name), account.hash_password());
+        writeln!(
+            file,
+            "[[user]]\nname = {name}\npassword = '{hash}'\n[user.attributes]"
+        )
+        .unwrap();
+        for (name, value) in account.attributes().filter(|(_, value)| !value.is_empty()) {
+            writeln!(file, "{} = {}", json!(name), json!(value)).unwrap();
+        }
+    }
+    let path: &str = file.path().display().to_string().leak();
+    (file, ("authn.file.path", path))
+}
+
+/// The user name is not in the DN, where the directory would reject similar names as duplicates.
+pub(super) async fn start_ldap(accounts: &[Account]) -> (Slapd, Setting) {
+    let slapd = Slapd::start().await;
+    for account in accounts {
+        let mut ldif = String::new();
+        for (name, value) in [
+            ("userPassword", &account.key),
+            ("displayName", &account.name),
+            ("businessCategory", &account.group),
+            ("description", &account.forged),
+        ] {
+            if !value.is_empty() {
+                ldif += &format!("{name}:: {}\n", STANDARD.encode(value));
+            }
+        }
+        slapd.add_with(&account.key, &ldif);
+    }
+    let table: &str = format!(
+        "[{{ urls = ['{}'], base = 'dc=example,dc=edu', user_name = 'displayName', \
+         filter = '(|(displayName={{user}})(uid={{user}}))', \
+         attributes = ['uid:mail', 'businessCategory:memberOf', {}] }}]",
+        slapd.url,
+        map_to_reserved("description")
+    )
+    .leak();
+    (slapd, ("authn.ldap", table))
+}
+
+pub(super) fn start_postgres(accounts: &[Account]) -> (Database, Setting) {
+    let database = Database::postgres(&build_table(accounts, ""));
+    let url = format!("postgresql://{USER}@localhost:{}/postgres", database.port);
+    configure_sql(database, &url)
+}
+
+pub(super) fn start_mariadb(accounts: &[Account]) -> (Database, Setting) {
+    let table = build_table(accounts, "CHARACTER SET utf8mb4");
+    let database = Database::mariadb(&format!("SET NAMES utf8mb4;\n{table}"));
+    let url = format!("mysql://{USER}@localhost:{}/hr", database.port);
+    configure_sql(database, &url)
+}
+
+/// The service answers 503 while the returned flag is set.
+pub(crate) async fn start_rest(accounts: &[Account]) -> (Arc<AtomicBool>, Setting) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url: &str = format!("http://{}/", listener.local_addr().unwrap()).leak();
+    let is_down = Arc::new(AtomicBool::new(false));
+    let (accounts, flag) = (accounts.to_vec(), Arc::clone(&is_down));
+    let answer = move |headers: HeaderMap| async move {
+        if flag.load(Ordering::Relaxed) {
+            return Err(StatusCode::SERVICE_UNAVAILABLE);
+        }
+        check_password(&accounts, &headers).ok_or(StatusCode::UNAUTHORIZED)
+    };
+    tokio::spawn(axum::serve(listener, Router::new().fallback(answer)).into_future());
+    (is_down, ("authn.rest.url", url))
+}
+
+fn check_password(accounts: &[Account], headers: &HeaderMap) -> Option<String> {
+    let basic = headers["authorization"]
+        .to_str()
+        .ok()?
+        .strip_prefix("Basic ")?;
+    let pair = String::from_utf8(STANDARD.decode(basic).ok()?).ok()?;
+    let (typed, password) = pair.split_once(':')?;
+    let account = accounts
+        .iter()
+        .find(|one| one.key == typed || one.name == typed)?;
+    let mut user = json!({ "id": account.name, "attributes": {} });
+    for (name, value) in account.attributes() {
+        user["attributes"][name] = json!((!value.is_empty()).then_some(value));
+    }
+    (account.key == password).then(|| user.to_string())
+}
+
+fn build_table(accounts: &[Account], options: &str) -> String {
+    let mut sql = format!(
+        "CREATE TABLE account (id int, username text, password text, mail text, team text, forged text) {options};\n"
+    );
+    for (id, account) in accounts.iter().enumerate() {
+        let hash = account.hash_password();
+        let values = [
+            &account.name,
+            &hash,
+            &account.key,
+            &account.group,
+            &account.forged,
+        ];
+        let values = values.map(|value| match value.len() {
+            0 => "NULL".to_owned(),
+            // MariaDB limits the length of a statement in its init file.
+            length if value.bytes().all(|byte| byte == b'x') => format!("repeat('x', {length})"),
+            _ => format!("'{value}'"),
+        });
+        sql += &format!(
+            "INSERT INTO account VALUES ({id}, {});\n",
+            values.join(", ")
+        );
+    }
+    sql
+}
+
+fn configure_sql(database: Database, url: &str) -> (Database, Setting) {
+    let table: &str = format!(
+        "[{{ name = 'staff', url = '{url}', ca_file = '{}', password_file = '{}', answer_time = '4s', \
+         query = 'SELECT * FROM account WHERE username = {{user}} OR mail = {{user}}', \
+         id_column = 'id', attributes = ['mail', 'team:memberOf', {}] }}]",
+        database.ca_file().display(),
+        database.password_file().display(),
+        map_to_reserved("forged")
+    ).leak();
+    (database, ("authn.sql", table))
+}
+
+fn map_to_reserved(column: &str) -> String {
+    RESERVED.map(|name| format!("'{column}:{name}'")).join(", ")
+}
