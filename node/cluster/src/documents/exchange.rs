@@ -88,6 +88,11 @@ pub(super) fn batches<T>(mut all: &[T], size: impl Fn(&T) -> usize) -> Vec<&[T]>
     batches
 }
 
+fn read_digest(notes: &Notes) -> Option<u128> {
+    let (_, digest) = of_part(notes, ABOUT).find(|(name, _)| *name == "digest")?;
+    u128::from_str_radix(digest, 16).ok()
+}
+
 impl Documents {
     pub(super) async fn answer(&self, from: NodeName, question: Question) -> Reply {
         match question {
@@ -175,10 +180,8 @@ impl Documents {
 
     /// The nodes with other documents than this one.
     fn that_differ_from(&self, others: &BTreeMap<NodeName, Notes>) -> Vec<NodeName> {
-        let own = format!("{:x}", self.0.versions.read().digest());
-        let differs = |notes: &Notes| {
-            of_part(notes, ABOUT).any(|(name, digest)| name == "digest" && digest != own)
-        };
+        let own = self.0.versions.read().digest();
+        let differs = |notes: &Notes| read_digest(notes).is_some_and(|digest| digest != own);
         let differ = others.iter().filter(|(_, notes)| differs(notes));
         differ.map(|(node, _)| node.clone()).collect()
     }
@@ -236,9 +239,7 @@ impl Documents {
 
     /// Takes what the other nodes have, before this one serves.
     async fn catch_up(&self) {
-        let mut progress = self.0.handle.progress();
-        // Ends when replication ends; then nothing matters any more.
-        let _ = progress.wait_for(|progress| progress.bootstrapped).await;
+        let announced = self.collect_digests_until_bootstrapped().await;
         let has_own = !self.0.versions.read().is_empty();
         let (begun, mut read) = (timer_now(), BTreeMap::new());
         for round in 0.. {
@@ -251,8 +252,14 @@ impl Documents {
             let left = linked.into_iter().filter(|node| !read.contains_key(node));
             let mut asked = JoinSet::new();
             for node in left {
-                let this = self.clone();
-                asked.spawn(async move { (this.read_whole(&node, round).await, node) });
+                let (this, digest) = (self.clone(), announced.get(&node).copied());
+                asked.spawn(async move {
+                    let found = tokio::select! {
+                        found = this.read_whole(&node, round) => found,
+                        () = this.wait_for_digest(&node, digest) => Some(Found::All),
+                    };
+                    (found, node)
+                });
             }
             let mut lacking = Vec::new();
             for (found, node) in asked.join_all().await {
@@ -270,6 +277,45 @@ impl Documents {
                 tracing::warn!(nodes, "this node is waiting for the documents of its peers");
             }
             sleep(AGAIN).await;
+        }
+    }
+
+    /// Returns the last digest that each peer has announced, even if gossip has since declared the peer dead.
+    async fn collect_digests_until_bootstrapped(&self) -> BTreeMap<NodeName, u128> {
+        let (mut progress, mut others) = (self.0.handle.progress(), self.0.handle.board().others());
+        let mut digests = BTreeMap::new();
+        loop {
+            digests.extend(
+                others
+                    .borrow_and_update()
+                    .iter()
+                    .filter_map(|(node, notes)| Some((node.clone(), read_digest(notes)?))),
+            );
+            tokio::select! {
+                _ = progress.wait_for(|progress| progress.bootstrapped) => return digests,
+                Ok(()) = others.changed() => {}
+            }
+        }
+    }
+
+    /// Returns once other peers have supplied exactly the documents that a silent peer announced. The link to a killed
+    /// process lasts for seconds.
+    async fn wait_for_digest(&self, node: &NodeName, mut announced: Option<u128>) {
+        loop {
+            sleep(AGAIN / 2).await;
+            announced = self
+                .0
+                .handle
+                .board()
+                .others()
+                .borrow()
+                .get(node)
+                .and_then(read_digest)
+                .or(announced);
+            let versions = self.0.versions.read();
+            if !versions.is_empty() && announced == Some(versions.digest()) {
+                return;
+            }
         }
     }
 

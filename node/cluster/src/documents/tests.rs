@@ -41,3 +41,25 @@ async fn a_change_names_the_nodes_that_are_down() {
     assert_eq!(saved.nodes, []);
     assert_eq!(saved.missing, [NodeName::parse("n2").unwrap()]);
 }
+
+#[tokio::test]
+async fn a_new_node_does_not_wait_for_a_silent_peer_whose_documents_it_has() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut site = Site::new("test", 1);
+    let one = site.start("n1", folder.path()).await;
+    one.is_ready().await;
+    one.documents.change(put("a"), "jane").await.unwrap();
+    let two = site.start("n2", folder.path()).await;
+    two.is_ready().await;
+    two.questions
+        .answer(exchange::ABOUT, |_, _: exchange::Question| {
+            std::future::pending::<()>()
+        });
+
+    let three = site.start("n3", folder.path()).await;
+    three.is_ready().await;
+    assert_eq!(
+        three.documents.versions().read().digest(),
+        one.documents.versions().read().digest()
+    );
+}

@@ -295,6 +295,9 @@ impl Engine {
                 for peer in left.clone() {
                     match self.peers.exact(&peer) {
                         Some(known) if self.is_given_up(known) => self.on_compared(&peer),
+                        Some(known) if self.can_skip_comparison(known) => {
+                            self.skip_comparison(&peer)
+                        }
                         Some(known) if known.is_reachable() => self.compare_with(&peer),
                         // The peer is alive, and its changes are still missing here.
                         Some(known) if known.is_present() && !known.fenced => {
@@ -517,6 +520,24 @@ impl Engine {
             settles: None,
         };
         self.advance_bootstrap();
+    }
+
+    /// Whether a donor has become silent after the last shard, while another one answers. The link to a killed process lasts
+    /// for seconds.
+    fn can_skip_comparison(&self, peer: &Peer) -> bool {
+        let has_all_shards = self
+            .bootstrap
+            .shards
+            .as_ref()
+            .is_some_and(|shards| shards.done == 256);
+        peer.is_reachable() && peer.suspect && has_all_shards && !self.donors().is_empty()
+    }
+
+    /// Treats a peer as if it had become silent before the last step, which still compares with it if it answers in time.
+    fn skip_comparison(&mut self, peer: &Member) {
+        if let Stage::Comparing { left, .. } = &mut self.bootstrap.stage {
+            left.retain(|member| member != peer);
+        }
     }
 
     /// A comparison has ended, or its peer is gone.

@@ -75,6 +75,27 @@ fn a_donor_that_dies_is_replaced() {
     }
 }
 
+/// The link to a killed process lasts for seconds, as does that to a frozen one here.
+#[test]
+fn the_final_comparison_does_not_wait_for_the_link_of_a_silent_donor() {
+    for seed in 0..20 {
+        let mut world = World::new(3, seed);
+        let sessions: Vec<_> = (0..200).map(|i| world.sign_in(i % 3)).collect();
+        world.crash(1);
+        world.run_for(2_500 * MS);
+        world.start(1);
+        world.until("all shards are fetched", |w| {
+            w.node(1).engine.status().bootstrap.shards == 256
+        });
+        assert!(!world.is_ready(1), "seed {seed}");
+        world.freeze(0, 20_000 * MS);
+        world.until_within(2_500 * MS, "it is ready", |w| w.is_ready(1));
+        for session in &sessions {
+            assert!(world.node(1).store.find(session).is_some(), "seed {seed}");
+        }
+    }
+}
+
 #[test]
 fn the_last_survivor_fills_all_others() {
     let mut world = World::new(3, 3);
