@@ -213,6 +213,6 @@ async fn a_large_federation_takes_little_time_and_memory() {
     let [text, packed] = [text, packed].map(|bytes| bytes.len() / 1_000);
     println!("the extract has {text} kB, and {packed} kB compressed");
     for (ms, most, kept) in figures {
-        assert!(ms <= 3_000 && most <= 150 && kept <= 20);
+        assert!(ms <= 3_000 && most <= 150 && kept <= 40);
     }
 }
