@@ -16,6 +16,9 @@ const WITHOUT_TLS: [&str; 4] = [
     "sslmode=disabled",
 ];
 
+/// Parameters that verify the server's certificate and name, in lower case.
+const VERIFIED_TLS: [&str; 2] = ["sslmode=verify-full", "sslmode=verify_identity"];
+
 /// Parameters, in lower case, that change no result or that ask for what Castor does. A name alone stands for every value.
 const HARMLESS: [&str; 17] = [
     "allowpublickeyretrieval",
@@ -118,6 +121,11 @@ impl JdbcUrl {
         } else if parsed.asks_for_plain {
             warnings.push("the JDBC URL turns TLS off, but Castor requires it for a database on another host: \
                 enable TLS there, and set ca_file");
+        } else if !VERIFIED_TLS
+            .iter()
+            .any(|mode| jdbc.to_ascii_lowercase().contains(mode))
+        {
+            warnings.push("Castor requires TLS and verifies the database's certificate, which this JDBC URL does not: set ca_file for a private CA");
         }
         let dropped = format!(
             "check that the connection and the query work without these parts of the URL: {}",

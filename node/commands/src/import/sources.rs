@@ -133,6 +133,12 @@ impl Repository {
                 "copy this file out of the Apereo CAS archive, and set `file` to its path"
                     .to_owned(),
             ),
+            (Kind::Json, "location") if value.contains("://") && !value.starts_with("file:") => {
+                Part::Yours(
+                    "Castor reads local files only: download this one, and set `file` to its path"
+                        .to_owned(),
+                )
+            }
             (Kind::Json, "location") => keep(&mut self.fields, "file"),
             (Kind::Jdbc | Kind::Json, _) => Part::Yours(
                 "has no equivalent: see docs/operating/users.md#attribute-sources".to_owned(),

@@ -93,7 +93,7 @@ fn the_jdbc_url_gives_the_schema_and_turns_tls_off_on_this_host_only() {
             "enable TLS",
         ),
         (
-            "postgresql://db/a?currentSchema=hr",
+            "postgresql://db/a?currentSchema=hr&sslmode=verify-full",
             "postgresql://cas@db/a?options=-csearch_path%3Dhr",
             true,
             "search_path",

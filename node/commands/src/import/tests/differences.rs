@@ -22,8 +22,18 @@ fn only_a_value_that_differs_from_castor_needs_attention() {
         ("jdbc.query[0].password-encoder.strength", "10", "16"),
         (
             "jdbc.query[0].url",
-            "jdbc:mysql://db/a?characterEncoding=utf8",
-            "jdbc:mysql://db/a?serverTimezone=UTC",
+            "jdbc:mysql://db/a?sslMode=VERIFY_IDENTITY&characterEncoding=utf8",
+            "jdbc:mysql://db/a?sslMode=VERIFY_IDENTITY&serverTimezone=UTC",
+        ),
+        (
+            "jdbc.query[0].url",
+            "jdbc:postgresql://db/a?sslmode=verify-full",
+            "jdbc:postgresql://db/a",
+        ),
+        (
+            "attribute-repository.json[0].location",
+            "file:/etc/cas/a.json",
+            "https://hr.example.edu/a.json",
         ),
         ("ldap[0].follow-referrals", "FALSE", "true"),
         ("ldap[0].allow-multiple-dns", "false", "yes"),
