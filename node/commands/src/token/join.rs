@@ -17,7 +17,7 @@ use serde_json::json;
 use toml_edit::{Array, DocumentMut, Item, value};
 
 use super::format::{Identity, Token};
-use super::{CONFIG, generation, read, read_if_present};
+use super::{CONFIG, generation, read_if_present, read_without_secrets};
 use crate::pki::node_name;
 use crate::renewal::split_certificates;
 use crate::{Done, Failure, print, print_json};
@@ -96,7 +96,7 @@ struct NewFile {
 }
 
 pub(crate) fn run(args: &JoinArgs) -> Done {
-    let token = read(&args.token_file)?;
+    let token = read_without_secrets(&args.token_file)?;
     let planned = plan(args, &token, Clock::system().wall_ms());
     let (node, planned) = planned.map_err(|error| Failure::Usage(format!("{error:#}")))?;
     for file in &planned {

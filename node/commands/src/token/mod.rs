@@ -110,7 +110,7 @@ pub(super) fn run(args: &TokenArgs) -> Done {
     let token = match &args.command {
         TokenCommand::New(args) => create(args, now, &rng)?,
         TokenCommand::Renew { token_file } => {
-            let (token, next_step) = renew(read(token_file)?, now, &rng)?;
+            let (token, next_step) = renew(read_without_secrets(token_file)?, now, &rng)?;
             say(next_step);
             token
         }
@@ -316,6 +316,16 @@ fn read(file: &Path) -> Result<Token, Failure> {
     };
     let text = castor_util::text::decode(&Zeroizing::new(bytes)).unwrap_or_default();
     Token::parse(&Zeroizing::new(text)).map_err(|error| Failure::Usage(error.to_string()))
+}
+
+fn read_without_secrets(file: &Path) -> Result<Token, Failure> {
+    let mut token = read(file)?;
+    for name in secrets::remove_secret_files(&mut token) {
+        say(&format!(
+            "the token's file {name} is left out, because it contains a credential of the cluster"
+        ));
+    }
+    Ok(token)
 }
 
 /// The files below a directory, without hidden ones and without the keys of a node.

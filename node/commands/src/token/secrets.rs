@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use castor_config::pem::Pem;
 use rcgen::KeyPair;
 
@@ -43,7 +45,14 @@ pub(super) fn check_files(
         if TOKEN_MARKS.iter().any(|mark| unwrapped.contains(mark)) {
             return Err(SecretFile::Token(name.clone()));
         }
-        let blocks = text.split_inclusive("-----END PRIVATE KEY-----");
+        let decoded = text
+            .split(|c: char| c.is_whitespace() || "\"'".contains(c))
+            .chain([unwrapped.as_str()])
+            .filter_map(|word| String::from_utf8(STANDARD.decode(word).ok()?).ok());
+        let texts: Vec<String> = decoded.chain([text.clone()]).collect();
+        let blocks = texts
+            .iter()
+            .flat_map(|text| text.split_inclusive("-----END PRIVATE KEY-----"));
         if blocks
             .filter_map(derive_public_key)
             .any(|key| cluster_keys.contains(&key))
@@ -52,6 +61,18 @@ pub(super) fn check_files(
         }
     }
     Ok(())
+}
+
+/// Removes the files that [`check_files`] refuses, and returns their names. Release 0.2 did not check them.
+pub(super) fn remove_secret_files(token: &mut super::Token) -> Vec<String> {
+    let mut removed = Vec::new();
+    while let Err(SecretFile::Token(name) | SecretFile::ClusterKey(name)) =
+        check_files(&token.files, &token.trusted())
+    {
+        token.files.remove(&name);
+        removed.push(name);
+    }
+    removed
 }
 
 /// The public key in the certificate of a cluster's CA or of a node.

@@ -95,6 +95,13 @@ fn a_token_for_one_node_carries_no_other_credential_of_the_cluster() {
             true,
         ),
         (format!("{https_key}{}", ca.key), true),
+        (
+            format!(
+                "key: {}",
+                base64::engine::general_purpose::STANDARD.encode(&ca.key)
+            ),
+            true,
+        ),
         (format!("{}{}", other.certificate, other.key), true),
         (format!("{}{https_key}", ca.certificate), false),
         ("A token begins with castor-token-v1.".to_owned(), false),
@@ -102,6 +109,13 @@ fn a_token_for_one_node_carries_no_other_credential_of_the_cluster() {
         std::fs::write(common.path().join("notes"), &content).unwrap();
         signing.files.insert("notes".to_owned(), content.clone());
         std::fs::write(&token_file, signing.format().unwrap()).unwrap();
+        assert_eq!(
+            read_without_secrets(token_file.path())
+                .unwrap()
+                .files
+                .contains_key("notes"),
+            !is_refused
+        );
         // Without --files, the new token inherits the files of the signing token.
         for files in [Some(common.path().to_owned()), None] {
             let args = NewArgs {
