@@ -104,6 +104,11 @@ async fn check_names(server: &Server) {
         (trimmed, "bob@x", "bob"),
         (trimmed, "two@x", "ambiguous"),
         (&format!("{trimmed} LIMIT 1"), "two@x", "ambiguous"),
+        (
+            &format!("{trimmed} AND email <> 'one@x'"),
+            "two@x",
+            "ambiguous",
+        ),
         (BY_NAME, "ADMIN", "unknown_user"),
         (
             "SELECT uid AS username, password FROM mail, account WHERE uid = {user} AND salt IS NULL LIMIT 1",

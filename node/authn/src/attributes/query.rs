@@ -65,7 +65,7 @@ impl Query {
     }
 
     /// Whether the text shows that the query returns every row that has the parameter in `column`: a condition names both,
-    /// and nothing limits the rows. `column` may be an alias.
+    /// and nothing else filters or limits the rows. `column` may be an alias.
     pub(super) fn searches_by(&self, column: &str) -> bool {
         let (sql, column) = (self.sql.to_lowercase(), column.to_lowercase());
         let words: Vec<&str> = sql
@@ -78,17 +78,17 @@ impl Query {
                     .windows(3)
                     .any(|three| three == [*word, "as", column.as_str()])
         };
-        let is_keyword = |word: &&str| {
+        let is_keyword =
+            |word: &&str| matches!(*word, "from" | "where" | "or" | "group" | "order" | "union");
+        !words.iter().any(|word| {
             matches!(
                 *word,
-                "from" | "join" | "on" | "where" | "and" | "or" | "group" | "order" | "union"
+                "limit" | "fetch" | "and" | "join" | "having" | "distinct" | "except" | "intersect"
             )
-        };
-        !words.iter().any(|word| matches!(*word, "limit" | "fetch"))
-            && words.split(is_keyword).any(|condition| {
-                condition.iter().any(is_column)
-                    && condition.iter().any(|word| word.starts_with(['$', '?']))
-            })
+        }) && words.split(is_keyword).any(|condition| {
+            condition.iter().any(is_column)
+                && condition.iter().any(|word| word.starts_with(['$', '?']))
+        })
     }
 
     /// An attribute that the query needs and the user does not have.

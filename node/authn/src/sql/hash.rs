@@ -533,7 +533,15 @@ mod tests {
                 );
             }
         }
-        for stored in ["{crypt}abJnggxhB/yWI", "*", "!!"] {
+        for stored in [
+            "{crypt}abJnggxhB/yWI",
+            "*",
+            "!!",
+            "*0",
+            "*LK*",
+            &format!("!{}", "Zq".repeat(20)),
+            "DKThDBrOuNjlvYAgzolIHQiv34tl7sCBRZwmD8ciwyo",
+        ] {
             assert!(!is_password(stored, stored), "{stored}");
         }
         for plain in [

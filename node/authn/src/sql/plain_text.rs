@@ -4,7 +4,7 @@
 //! look at the shape of a value, because no list of prefixes is complete.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
 /// Parts of the names that programs give to their schemes.
 const SCHEMES: [&str; 9] = [
@@ -16,6 +16,9 @@ const BASE64_DIGEST_MIN: usize = 22;
 
 /// Whether a stored value has the shape of a hash, or of the `!` or `*` that replaces the hash of a locked account.
 pub(super) fn looks_like_hash(value: &str) -> bool {
+    if is_lock_mark(value.trim()) {
+        return true;
+    }
     let value = value.trim().trim_start_matches(['!', '*']);
     value.is_empty()
         || value
@@ -23,6 +26,17 @@ pub(super) fn looks_like_hash(value: &str) -> bool {
             .any(|run| run.len() >= HEX_DIGEST_MIN)
         || value.split([':', '$', '}']).any(is_base64_digest)
         || has_scheme(value)
+}
+
+/// Matches the marks of crypt(3) and of shadow files, and Django's unusable password.
+fn is_lock_mark(value: &str) -> bool {
+    let is_random =
+        |rest: &str| rest.len() == 40 && rest.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    matches!(value, "*0" | "*1")
+        || ["*LK*", "*NP*", "*LOCKED*"]
+            .iter()
+            .any(|mark| value.starts_with(mark))
+        || value.strip_prefix('!').is_some_and(is_random)
 }
 
 /// Matches `{scheme}…`, `$id$…digest` and `scheme:…digest`.
@@ -51,8 +65,12 @@ fn has_scheme(value: &str) -> bool {
 /// Matches the sizes of MD5, SHA-1 and SHA-2, and a digest with its salt as ASP.NET stores it.
 fn is_base64_digest(text: &str) -> bool {
     let is_mixed_case = text.contains(char::is_uppercase) && text.contains(char::is_lowercase);
+    // Generated passwords often have 22 or 27 characters, so only SHA-256 and SHA-512 are recognized without padding.
     is_mixed_case
-        && STANDARD
+        && (STANDARD
             .decode(text)
             .is_ok_and(|bytes| matches!(bytes.len(), 16 | 20 | 28 | 32 | 48..))
+            || STANDARD_NO_PAD
+                .decode(text)
+                .is_ok_and(|bytes| matches!(bytes.len(), 32 | 64)))
 }
