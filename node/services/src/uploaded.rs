@@ -174,7 +174,16 @@ pub fn put(document: &mut Json, provider: &ServiceProvider, text: &str) {
     // An earlier release reads nothing but UTF-8, and only one entity.
     let text = xml::decoded(text);
     let text = remove_idps(&text).unwrap_or_else(|| text.into_owned());
-    document.insert(METADATA.to_owned(), json!(text));
+    document.insert(METADATA.to_owned(), json!(trim_entity_ids(&text)));
+}
+
+/// Release 0.2 compares the entity id with its blanks.
+fn trim_entity_ids(text: &str) -> std::borrow::Cow<'_, str> {
+    let padded =
+        regex::Regex::new(r#"(\sentityID\s*=\s*)(?:(")\s*([^"]*?)\s*"|(')\s*([^']*?)\s*')"#);
+    padded.map_or(text.into(), |padded| {
+        padded.replace_all(text, "$1$2$3$2$4$5$4")
+    })
 }
 
 /// A group of several entities without those that are no SP; `None` for any other text.
@@ -302,7 +311,9 @@ mod tests {
             put(&mut document, &read(&text, now).unwrap(), &text);
             let stored = document[METADATA].as_str().unwrap();
             assert!(
-                stored.starts_with('<') && !stored.contains("urn:idp"),
+                stored.starts_with('<')
+                    && stored.contains("\"urn:sp\"")
+                    && !stored.contains("urn:idp"),
                 "{stored}"
             );
             assert_eq!(read(stored, now).unwrap().entity_id, "urn:sp");

@@ -104,9 +104,13 @@ impl Status {
             Some(message) => Some(message.text()?.to_owned()),
             None => None,
         };
+        // Some IdPs put a second-level code at the top. It can only mean a failure.
+        let misplaced = find(&DETAILS, code);
         Ok(Self {
-            code: find(&CODES, code).ok_or(Error::Value("StatusCode"))?,
-            detail: inner.and_then(|inner| find(&DETAILS, inner)),
+            code: find(&CODES, code)
+                .or(misplaced.map(|_| Code::Responder))
+                .ok_or(Error::Value("StatusCode"))?,
+            detail: misplaced.or_else(|| find(&DETAILS, inner?)),
             message,
         })
     }
@@ -138,5 +142,21 @@ impl fmt::Display for Status {
             Some(message) => write!(f, ": {}", one_line(message, PRINTED_MAX)),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_level_code_at_the_top_is_a_failure() {
+        let text = "<Response xmlns='urn:oasis:names:tc:SAML:2.0:protocol'><Status>\
+            <StatusCode Value='urn:oasis:names:tc:SAML:2.0:status:AuthnFailed'/></Status></Response>";
+        let response = crate::xml::read(text.as_bytes(), &crate::xml::Limits::MESSAGE).unwrap();
+        assert_eq!(
+            Status::read(&response).unwrap(),
+            Status::failure(Code::Responder, Detail::AuthnFailed)
+        );
     }
 }
