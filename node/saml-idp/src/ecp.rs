@@ -116,13 +116,17 @@ impl SamlResponder {
                     }
                     ProgramLoginError::Unavailable => busy(),
                 })?;
-        let detail = match login
-            .create_session_for(context, target.destination())
-            .await
-        {
+        let authorized = async {
+            let authorized = login
+                .create_session_for(context, target.destination())
+                .await?;
+            gate::check_identifier(context, &target, authorized.user().name()).await?;
+            Ok(authorized)
+        };
+        let detail = match authorized.await {
             Ok(authorized) => return self.response(context, &authorized).map_err(|_| failed()),
             Err(Denial::Cluster(error)) => return Err(no_ticket(error)),
-            Err(Denial::Hook(HookStop::Failed(_))) => return Err(busy()),
+            Err(Denial::Hook(HookStop::Failed(_)) | Denial::SourceDown) => return Err(busy()),
             Err(Denial::FactorMissing(_)) => Detail::NoAuthnContext,
             Err(_) => Detail::RequestDenied,
         };

@@ -14,8 +14,8 @@ use crate::issuer::Issuer;
 use castor_cluster::documents::name_ids;
 use castor_config::Config;
 use castor_services::saml::Qualifier;
-use castor_user::UserKey;
 use castor_user::name::to_nfc;
+use castor_user::{UserKey, UserName};
 
 /// Context strings of BLAKE3's key derivation. The key of a session is known to the nodes alone.
 const TRANSIENT: &str = "castor 2026 saml transient name v1";
@@ -112,6 +112,22 @@ impl Names<'_> {
 }
 
 impl Saml {
+    /// The name for which the user's NameID was imported, if it differs from the user's in case.
+    pub(crate) fn find_namesake(
+        &self,
+        config: &Config,
+        entity_id: &str,
+        user: &UserName,
+    ) -> Option<String> {
+        if config.authn.case_matters() {
+            return None;
+        }
+        let (documents, key) = (self.inner.providers.documents()?, user.key());
+        let document = name_ids::find(&documents.versions().read(), key.as_str())?;
+        name_ids::find_owner(&document, entity_id, key.as_str())
+            .filter(|owner| *owner != to_nfc(user.as_str()))
+    }
+
     /// The names of a user at a service, still without the user name.
     pub(crate) fn names<'a>(
         &'a self,

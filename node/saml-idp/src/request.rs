@@ -10,6 +10,7 @@ use castor_proto::ids::WallMs;
 use castor_proto::seal::Purpose;
 use castor_proto::seal::aead::SealedValue;
 use castor_saml::metadata::Wish;
+use castor_user::UserName;
 use serde::{Deserialize, Serialize};
 
 use crate::Saml;
@@ -210,6 +211,12 @@ impl Onward for SamlResponder {
             Some(flow) => context.redirect(&context.login_page(&flow)),
             None => context.error(ErrorKind::Request),
         }
+    }
+
+    fn find_namesake(&self, context: &RequestContext<'_>, user: &UserName) -> Option<String> {
+        let entity_id = &self.application.provider.entity_id;
+        self.saml
+            .find_namesake(&context.sso.config.load(), entity_id, user)
     }
 
     fn discloses(

@@ -162,14 +162,24 @@ pub fn name_in(
     person: &str,
     written: Option<&str>,
 ) -> Option<String> {
-    // Those at other applications can be thousands, and are only skipped.
-    let all: BTreeMap<String, &RawValue> = serde_json::from_str(document.content()?).ok()?;
-    let mut people: People = serde_json::from_str(all.get(entity_id)?.get()).ok()?;
-    let stored = people.remove(person)?;
+    let stored = read_stored(document, entity_id, person)?;
     let spelling = stored.written.as_deref().unwrap_or(person);
     written
         .is_none_or(|written| written == spelling)
         .then_some(stored.id)
+}
+
+/// The user name for which a NameID was imported, with its case.
+pub fn find_owner(document: &Version, entity_id: &str, key: &str) -> Option<String> {
+    let stored = read_stored(document, entity_id, key)?;
+    Some(stored.written.unwrap_or_else(|| key.to_owned()))
+}
+
+fn read_stored(document: &Version, entity_id: &str, key: &str) -> Option<Stored> {
+    // Other services can have thousands of entries, which are not parsed.
+    let all: BTreeMap<String, &RawValue> = serde_json::from_str(document.content()?).ok()?;
+    let mut users: People = serde_json::from_str(all.get(entity_id)?.get()).ok()?;
+    users.remove(key)
 }
 
 /// The changes that make the wish come true, or which name cannot be stored.

@@ -113,6 +113,9 @@ impl Admin {
             .and_then(|factors| factors.find(typed))
             .map_err(ChangeRefusal::from)?;
         if self.is_namesake(typed, &record).await {
+            if !record.is_in_use() {
+                return Ok(castor_sso::factors::Factors::name_new_record(typed));
+            }
             return Err(NotHelped::Namesake(record.person.into()));
         }
         Ok(record.person)

@@ -225,7 +225,9 @@ impl Factors {
     ) -> Result<Result<T, E>, ChangeRefusal> {
         let named = |record: &mut Record| {
             let is_by_user = by == person.as_str();
-            if is_by_user {
+            let is_free = record.person != *person && !record.is_in_use();
+            record.is_self_enrolled &= !is_free;
+            if is_by_user || is_free {
                 // An operator may have spelt the name in another way, and sessions are found by it.
                 person.clone_into(&mut record.person);
             }

@@ -5,15 +5,21 @@
 
 use castor_authn::Chain;
 use castor_authn::conflicts::Namesake;
+use castor_cluster::documents::ChangeRefusal;
 use castor_config::upstream::HANDLER;
 use castor_user::{TypedName, UserName};
 
-use super::{Factors, Record, Unreadable, Whose};
+use super::{CASTOR, Factors, Record, Unreadable, Whose};
 
 impl Record {
     /// Whether the record protects a name that is not exactly that of `user`.
     pub fn may_be_of_namesake(&self, user: &UserName) -> bool {
-        self.person != *user && (self.is_guarded() || !self.browsers.is_empty())
+        self.person != *user && self.is_in_use()
+    }
+
+    /// Whether the record has anything to protect.
+    pub fn is_in_use(&self) -> bool {
+        self.is_guarded() || !self.browsers.is_empty()
     }
 }
 
@@ -27,13 +33,32 @@ impl Factors {
             || check_namesake(chain, &record, user, "").await == Whose::Own
     }
 
+    /// Records that a user with exactly the record's name has used one of its factors. Imported records and those of releases
+    /// before 0.3 do not show whether a source has returned their name.
+    pub(crate) async fn confirm_name(&self, user: &UserName) -> Result<(), ChangeRefusal> {
+        let confirm = |record: &mut Record| {
+            record.person == *user
+                && !record.factors().is_empty()
+                && !std::mem::replace(&mut record.is_self_enrolled, true)
+        };
+        if self.of(user).is_ok_and(|mut record| confirm(&mut record)) {
+            self.change(user, CASTOR, confirm).await?;
+        }
+        Ok(())
+    }
+
+    /// The name under which an operator prepares a new record.
+    pub fn name_new_record(typed: &TypedName) -> UserName {
+        UserName::from_stored(typed.as_str())
+    }
+
     /// The record that an operator means. If there is none, it is an empty one under the typed name, because an operator can
     /// prepare the enrollment of a user whom no source can look up.
     ///
     /// # Errors
     /// [`Unreadable`]
     pub fn find(&self, typed: &TypedName) -> Result<Record, Unreadable> {
-        self.of(&UserName::from_stored(typed.as_str()))
+        self.of(&Self::name_new_record(typed))
     }
 }
 

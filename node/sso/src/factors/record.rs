@@ -33,7 +33,7 @@ pub struct Record {
     /// them from the next owner of the name. Empty if it is not known, also after an older release has written the record.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub owner: String,
-    /// Whether the user enrolled a factor under exactly this name. Otherwise an operator may have typed it. Release 0.2 drops it.
+    /// Whether the user enrolled or used a factor under exactly this name. Otherwise an operator may have typed it. Release 0.2 drops it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_self_enrolled: bool,
     /// The name that the person had when the recovery codes or the pass were made; `None` for the present one.

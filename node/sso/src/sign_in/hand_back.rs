@@ -34,6 +34,8 @@ const NOTES_MAX: u64 = 10_000;
 pub(super) enum Dependency {
     /// The login hook.
     Hook,
+    /// The login hook with `hook.optional`, whose failure stops no login.
+    OptionalHook,
     /// A source that checks a password.
     Password,
     /// A source that looks up an account. Another node may reach it, and asking is harmless.

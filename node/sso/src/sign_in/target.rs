@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use castor_proto::ids::WallMs;
+use castor_user::UserName;
 
 use super::front_logout::LogoutHop;
 use super::gate::{Destination, IssuedTicket};
@@ -53,6 +54,11 @@ pub trait Onward: Debug + Send + Sync {
 
     /// Goes back to the application without a ticket.
     fn send_back(&self, context: &RequestContext<'_>, why: NoTicket) -> Response;
+
+    /// The other spelling of the user's name, if the service would get an identifier that was stored for that spelling.
+    fn find_namesake(&self, _context: &RequestContext<'_>, _user: &UserName) -> Option<String> {
+        None
+    }
 
     /// What the application learns about somebody who typed the password at this time; `None` if nobody has to allow it, or to
     /// be told.

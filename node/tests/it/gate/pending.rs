@@ -317,3 +317,19 @@ async fn only_a_request_that_calls_the_hook_asks_for_a_longer_timeout() {
     assert!(patient.get(&node.router, login).await.ticket().is_some());
     assert!(hurried.get(&node.router, login).await.ticket().is_some());
 }
+
+#[tokio::test]
+async fn a_failing_optional_hook_is_called_once_for_a_request() {
+    let (cluster, hook) = start(1, &[("hook.services", "1"), ("hook.optional", "true")]).await;
+    hook.answers(json!("no verdict"));
+
+    for _ in 0..2 {
+        let login = "/cas/login?service=https://portal.example.edu/";
+        let answer = behind_proxy()
+            .sign_in(&cluster.nodes[0].router, login)
+            .await;
+        assert!(answer.ticket().is_some(), "{answer:?}");
+    }
+
+    assert_eq!(hook.requests().len(), 1);
+}

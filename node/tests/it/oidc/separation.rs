@@ -186,6 +186,72 @@ async fn check_factors(node: &Node, pair: &Pair) {
     assert!(answer.ticket().is_some(), "{answer:?}");
 }
 
+#[tokio::test]
+async fn imported_factors_belong_to_the_rest_user_who_has_used_them() {
+    let [owner, other] = [(1, "ada"), (2, "Ada")].map(|(number, name)| User {
+        source: Source::Rest,
+        account: Account::new(number, name),
+    });
+    let (_, rest) = start_rest(&[owner.account.clone(), other.account.clone()]).await;
+    let options = Options {
+        set: vec![rest],
+        services: vec![define_vault()],
+        documents: true,
+        ..Options::default()
+    };
+    let stage = Stage::with(1, options).await;
+    let node = &stage.cluster.nodes[0];
+    let (factors, name) = (
+        node.sso.factors.as_ref().unwrap(),
+        castor_user::UserName::from_stored("ada"),
+    );
+    let code = owner.enroll(node).await;
+    assert!(
+        factors
+            .change(&name, "import", |record| std::mem::take(
+                &mut record.is_self_enrolled
+            ))
+            .await
+            .unwrap()
+    );
+
+    let (mut browser, page) = owner.log_in(node, VAULT).await;
+    with_code(&mut browser, node, (&page, VAULT), &code).await;
+
+    stage
+        .cluster
+        .until("the name is confirmed", || {
+            factors.of(&name).unwrap().is_self_enrolled
+        })
+        .await;
+    assert!(
+        other
+            .log_in(node, VAULT)
+            .await
+            .1
+            .body
+            .contains(OTHER_PERSON)
+    );
+
+    // An empty record has no owner to protect.
+    other.start_session(node).await;
+    assert!(
+        factors
+            .change(&name, "test", |record| !std::mem::take(&mut record.apps)
+                .is_empty())
+            .await
+            .unwrap()
+    );
+    let reset = node.operators.ask_at(
+        Who::Socket,
+        "POST",
+        "/admin/v1/factors/reset",
+        "user=Ada&force=true",
+    );
+    assert_eq!(reset.await.0, 200);
+    assert_eq!(factors.of(&name).unwrap().person.as_str(), "Ada");
+}
+
 impl User {
     async fn log_in(&self, node: &Node, path: &str) -> (Browser, Answer) {
         let (mut user, account) = (browser(), &self.account);

@@ -429,3 +429,43 @@ async fn an_application_signs_out_by_the_name_that_another_identity_provider_gav
     stage.get(&mut browser, &path).await;
     assert!(!is_signed_in(&stage, &mut browser).await);
 }
+
+#[tokio::test]
+async fn an_imported_name_id_ignores_case_unless_another_account_has_that_spelling() {
+    use crate::accounts::sources::{Account, start_rest, write_users_file};
+
+    let (_file, file) = write_users_file(&[Account::new(1, "ada")]);
+    let accounts = [Account::new(2, "Ada"), Account::new(3, "Grace")];
+    let (_, rest) = start_rest(&accounts).await;
+    let (metadata, format) = (
+        metadata(WIKI, ""),
+        r#", "requiredNameIdFormat": "persistent""#,
+    );
+    let stage = Stage::begin((&metadata, format), vec![file, rest], true).await;
+    let node = &stage.cluster.nodes[0];
+    let names = ["ada", "grace"]
+        .map(|user| serde_json::json!({ "application": WIKI, "person": user, "name": user }));
+    let import = serde_json::json!({ "names": names }).to_string();
+    let answer = node
+        .operators
+        .ask_at(Who::Socket, "POST", "/admin/v1/saml/name-ids", &import)
+        .await;
+    assert_eq!(answer.0, 200);
+
+    for (account, status) in accounts.iter().zip([403_u16, 200]) {
+        let mut browser = Browser::new();
+        let path = redirected(REDIRECT_SSO, request(REDIRECT_SSO).text(), None, &own_key());
+        let login = stage
+            .get(&mut browser, &path)
+            .await
+            .header("location")
+            .to_owned();
+        let (at_login, _) =
+            crate::factors::with_password(&mut browser, node, &login, (&account.key, &account.key))
+                .await;
+        for answer in [at_login, stage.get(&mut browser, &login).await] {
+            assert_eq!(answer.status, status, "{}: {answer:?}", account.name);
+            assert_eq!(answer.body.contains("SAMLResponse"), status == 200);
+        }
+    }
+}

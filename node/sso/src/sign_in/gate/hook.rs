@@ -227,6 +227,56 @@ async fn apply_verdict<'a>(
         ));
     }
     let (sso, config) = (context.sso, context.sso.config.load_full());
+    let (attributes, requires_mfa) = match call_hook(context, user, call).await {
+        Ok(Verdict::Allow {
+            attributes,
+            require_mfa,
+        }) => (Some(attributes), require_mfa),
+        Ok(Verdict::Deny { text }) => return Err(HookStop::Denied(text)),
+        Ok(Verdict::Interrupt(page)) => return Err(HookStop::Interrupt(page)),
+        Err(error) => {
+            if !config.hook.optional {
+                context.record_failure(Dependency::Hook).await;
+                return Err(HookStop::Failed(error.to_string()));
+            }
+            context.record_failure(Dependency::OptionalHook).await;
+            let what = format!("continued without the optional login hook: {error}");
+            context.audit(Action::HookBypassed, Some(user.name.as_str()), what);
+            (None, false)
+        }
+    };
+    let scope = match (call.event, call.service) {
+        (Event::Service, Some(service)) => HookScope::Service(service.id),
+        _ => HookScope::Login,
+    };
+    if scope == HookScope::Login {
+        // *Security*: an older node would take them for attributes of the account, and grant roles for them.
+        let attributes = attributes.filter(|_| sso.tickets.is_read_by_all(HOOK_KNOWN_AS));
+        hook::add_attributes(&config.hook, user, attributes.as_ref());
+        fit_into_session(sso, user);
+    }
+    user.login.set_hook_passed(scope, requires_mfa);
+    Ok(())
+}
+
+/// Why there is no verdict.
+#[derive(Debug, thiserror::Error)]
+enum CallError {
+    #[error("it has already failed for this request")]
+    AlreadyFailed,
+    #[error("{0}")]
+    Failed(hook::HookError),
+}
+
+async fn call_hook(
+    context: &RequestContext<'_>,
+    user: &User,
+    call: HookCall<'_>,
+) -> Result<Verdict, CallError> {
+    if context.has_failed(Dependency::OptionalHook) {
+        return Err(CallError::AlreadyFailed);
+    }
+    let (sso, config) = (context.sso, context.sso.config.load_full());
     let accepted = context
         .headers
         .get(ACCEPT_LANGUAGE)
@@ -250,36 +300,10 @@ async fn apply_verdict<'a>(
     };
     let verdict = hook::call(&sso.outbound, &config.hook, question).await;
     sso.hook_metrics.count(call.event, verdict.as_ref().ok());
-    let (attributes, requires_mfa) = match verdict {
-        Ok(Verdict::Allow {
-            attributes,
-            require_mfa,
-        }) => (Some(attributes), require_mfa),
-        Ok(Verdict::Deny { text }) => return Err(HookStop::Denied(text)),
-        Ok(Verdict::Interrupt(page)) => return Err(HookStop::Interrupt(page)),
-        Err(error) => {
-            // Log reference: logins/hook | The endpoint in `hook.url` does not respond in time, or not with a verdict | See
-            // [Login hook](../operating/hook.md#failures)
-            tracing::warn!(%error, "the login hook has failed");
-            if !config.hook.optional {
-                context.record_failure(Dependency::Hook).await;
-                return Err(HookStop::Failed(error.to_string()));
-            }
-            let what = format!("continued without the optional login hook: {error}");
-            context.audit(Action::HookBypassed, Some(user.name.as_str()), what);
-            (None, false)
-        }
-    };
-    let scope = match (call.event, call.service) {
-        (Event::Service, Some(service)) => HookScope::Service(service.id),
-        _ => HookScope::Login,
-    };
-    if scope == HookScope::Login {
-        // *Security*: an older node would take them for attributes of the account, and grant roles for them.
-        let attributes = attributes.filter(|_| sso.tickets.is_read_by_all(HOOK_KNOWN_AS));
-        hook::add_attributes(&config.hook, user, attributes.as_ref());
-        fit_into_session(sso, user);
+    if let Err(error) = &verdict {
+        // Log reference: logins/hook | The endpoint in `hook.url` does not respond in time, or not with a verdict | See
+        // [Login hook](../operating/hook.md#failures)
+        tracing::warn!(%error, "the login hook has failed");
     }
-    user.login.set_hook_passed(scope, requires_mfa);
-    Ok(())
+    verdict.map_err(CallError::Failed)
 }

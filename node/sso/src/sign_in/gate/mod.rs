@@ -19,6 +19,7 @@ mod authorize;
 mod create;
 mod denial;
 mod hook;
+mod identifier;
 mod mfa;
 mod program;
 mod proxy;
@@ -32,6 +33,7 @@ pub use account::{fit_into_session, to_principal};
 pub use authorize::Authorized;
 pub use denial::Denial;
 pub use hook::{HOOK_KNOWN_AS, HookMetrics, HookStop};
+pub use identifier::check_identifier;
 pub use program::{
     ProgramCredentials, ProgramLogin, ProgramLoginError, RevealedUser, log_in_program,
 };

@@ -20,6 +20,7 @@ use castor_cluster::tickets::Session;
 use castor_ops::audit::{Action, Reason, Why};
 use castor_services::factors::Factor;
 use castor_user::FactorProof;
+use castor_util::boxed;
 use castor_util::words::hexadecimal;
 use castor_web::client_ip;
 use castor_web::cookies;
@@ -76,6 +77,7 @@ impl RequestContext<'_> {
     }
 
     /// The same for a user who has a session without the factor.
+    #[boxed]
     pub(super) async fn step_up(&self, asked: &LoginRequest, session: &Session) -> Response {
         match self.known_by(session) {
             // If the browser is remembered, no page is needed.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use castor_proto::ids::WallMs;
+use castor_util::boxed;
 use tokio::time::timeout;
 
 use crate::consents::{Disclosure, KNOWN_AS, noticed};
@@ -37,7 +38,7 @@ impl RequestContext<'_> {
                     let found = timeout(PATIENCE, self.identify(person)).await;
                     found.unwrap_or(AccountId::Unknown)
                 };
-                consents.cover(person, &disclosed, identity).await
+                Box::pin(consents.cover(person, &disclosed, identity)).await
             }
             _ => false,
         };
@@ -46,6 +47,7 @@ impl RequestContext<'_> {
 
     /// Remembers what the person allows. If that fails, they are asked again another time. Whether it takes long or not, the
     /// answer counts for this sign-in.
+    #[boxed]
     pub(super) async fn allow(&self, user: &User, disclosed: &Disclosure) {
         let person = &user.name;
         let names = disclosed.attributes.iter().map(|(name, _)| name.as_str());

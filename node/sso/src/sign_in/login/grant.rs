@@ -6,7 +6,9 @@ use castor_proto::ticket::TicketId;
 use super::LoginRequest;
 use super::interrupt::Progress;
 use crate::sign_in::credentials::state_of;
-use crate::sign_in::gate::{Denial, ServiceTicketRequest, issue_service_ticket, take_first_ticket};
+use crate::sign_in::gate::{
+    Denial, ServiceTicketRequest, check_identifier, issue_service_ticket, take_first_ticket,
+};
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::{NoTicket, Target};
 use castor_cluster::tickets::{Session, TicketError};
@@ -41,7 +43,11 @@ impl RequestContext<'_> {
             from_new_login,
             resumed: progress.map(|progress| &progress.resumed),
         };
-        let (mut response, cookie) = match issue_service_ticket(self, request).await {
+        let issued = match check_identifier(self, target, &session.tgt.principal.name).await {
+            Ok(()) => issue_service_ticket(self, request).await,
+            Err(denial) => Err(denial),
+        };
+        let (mut response, cookie) = match issued {
             Ok(ticket) => (target.onward.send(self, &ticket), self.forget_new_login()),
             Err(Denial::Cluster(TicketError::SessionEnded)) => (
                 self.without_session(asked).await,
@@ -66,6 +72,11 @@ impl RequestContext<'_> {
         request: ServiceTicketRequest<'_>,
         first: Option<Result<TicketId, TicketError>>,
     ) -> Response {
+        if let Err(denial) =
+            check_identifier(self, target, &request.session.tgt.principal.name).await
+        {
+            return self.deny(asked, &denial);
+        }
         let issued = match first {
             Some(issued) => take_first_ticket(self, request.session, request.to, issued),
             None => issue_service_ticket(self, request).await,

@@ -198,7 +198,7 @@ impl RequestContext<'_> {
     pub async fn by_cookie(&self, asked: &LoginRequest, consent: Consent) -> Response {
         let presented = self.presented();
         let (found, remove_cookie) = match self.find_session(&presented).await {
-            Some(Found::Live(session)) => (Some(*session), false),
+            Some(Found::Live(session)) => (Some(session), false),
             Some(Found::Gone) => (None, true),
             Some(Found::Unplaced | Found::Undecided) if self.retry() == Retry::ByProxy => {
                 return self.error(ErrorKind::Unready);
@@ -304,6 +304,7 @@ impl RequestContext<'_> {
     }
 
     /// Asks somebody whose session is not enough.
+    #[boxed]
     async fn sign_in_again(&self, asked: &LoginRequest, session: &Session) -> Response {
         let again = LoginRequest {
             person: Some(session.tgt.principal.name.clone()),

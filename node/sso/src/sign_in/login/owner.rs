@@ -18,6 +18,7 @@ use castor_web::paths::ACCOUNT;
 
 impl RequestContext<'_> {
     /// Whether the factors under the name of somebody are theirs.
+    #[boxed]
     pub(in crate::sign_in) async fn whose(&self, user: &User, handler: &str) -> Whose {
         let Some(factors) = &self.sso.factors else {
             return Whose::Own;
@@ -120,17 +121,29 @@ impl RequestContext<'_> {
             user.name.clone(),
             user.login.account_id.id().map(str::to_owned),
         );
+        let has_unsearchable_source =
+            people.is_blind() || !self.sso.config.load().authn.upstream.0.is_empty();
         tokio::spawn(async move {
             let _turn = turn;
             let identity = match known {
                 Some(id) => AccountId::Known(id),
                 None => people.identify(&person).await,
             };
-            if let AccountId::Known(id) = identity
-                && !factors.is_bound(&person, &id)
-                && factors.may_bind(&people, &person).await
-                && let Err(error) = factors.bind(&person, &id).await
-            {
+            let bind = async {
+                if has_unsearchable_source {
+                    factors.confirm_name(&person).await?;
+                }
+                match identity.id() {
+                    Some(id)
+                        if !factors.is_bound(&person, id)
+                            && factors.may_bind(&people, &person).await =>
+                    {
+                        factors.bind(&person, id).await
+                    }
+                    _ => Ok(()),
+                }
+            };
+            if let Err(error) = bind.await {
                 tracing::warn!(%error, "the owner of second factors could not be recorded; will retry at the next \
                      login");
             }

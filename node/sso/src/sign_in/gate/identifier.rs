@@ -1,0 +1,44 @@
+//! Keeps a user from getting the identifier by which a service knows another account.
+//!
+//! Imported NameIDs ignore case, as directories do. But another source may have a different user with the same letters.
+
+use castor_authn::conflicts::Namesake;
+use castor_ops::audit::Action;
+use castor_user::UserName;
+
+use super::Denial;
+use crate::sign_in::request::RequestContext;
+use crate::sign_in::target::Target;
+
+/// Checks that the user's stored identifier at a service belongs to no other account, and audits a refusal.
+///
+/// # Errors
+/// [`Denial`]: it does, or a source does not answer.
+pub async fn check_identifier(
+    context: &RequestContext<'_>,
+    target: &Target,
+    user: &UserName,
+) -> Result<(), Denial> {
+    let Some(stored) = target.onward.find_namesake(context, user) else {
+        return Ok(());
+    };
+    let chain = &context.sso.authn;
+    if chain.handlers().len() < 2 && context.sso.config.load().authn.upstream.0.is_empty() {
+        return Ok(());
+    }
+    let denial = match Box::pin(chain.find_namesake(&stored, user)).await {
+        Namesake::SameAccount | Namesake::NotFound => return Ok(()),
+        Namesake::Unavailable => Denial::SourceDown,
+        Namesake::OtherAccount => Denial::NotPermitted(
+            "the imported NameID belongs to an account whose name differs only in case",
+        ),
+    };
+    let why = denial.why_for(context.client, Some(&target.address));
+    context.audit_refusal(
+        Action::ServiceTicketNotCreated,
+        Some(user.as_str()),
+        denial.to_string(),
+        why,
+    );
+    Err(denial)
+}
