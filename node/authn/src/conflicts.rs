@@ -108,6 +108,21 @@ impl Chain {
             .collect()
     }
 
+    /// Logs that a login was refused because of its name, and keeps the name for `castor doctor`.
+    #[boxed]
+    pub(crate) async fn report_refusal(
+        &self,
+        user: &UserName,
+        source: &'static str,
+        stored_name: Option<&str>,
+    ) {
+        log_refusal(source, stored_name);
+        self.conflicts
+            .has_conflict
+            .insert((user.clone(), source), true)
+            .await;
+    }
+
     /// Searches the other sources in the background, so that their outage delays no login. Under load a later login does it.
     pub(crate) fn report_conflict(&self, user: &UserName, source: &'static str) {
         let key = (user.clone(), source);
@@ -192,7 +207,7 @@ pub async fn find_sources(
     found
 }
 
-pub(crate) fn log_refusal(handler: &str, stored_name: Option<&str>) {
+fn log_refusal(handler: &str, stored_name: Option<&str>) {
     if stored_name.is_some_and(|name| normalize_name(name) != name) {
         // Log reference: logins/normalized-name | The stored name has surrounding white space, or is not in Unicode NFC | Correct
         // the name in its source
@@ -206,7 +221,7 @@ pub(crate) fn log_refusal(handler: &str, stored_name: Option<&str>) {
         tracing::error!(
             handler,
             "a user cannot sign in, because another person in an earlier directory or in the users file has \
-             the same user name: rename one of them, or choose another user_name"
+             the same user name: rename one of them; `castor doctor` shows the name"
         );
     }
 }

@@ -316,7 +316,12 @@ impl Chain {
                             self.accepted(principal, handler.name(), known).await
                         }
                         NameCheck::Taken => {
-                            conflicts::log_refusal(handler.name(), known.stored_name.as_deref());
+                            self.report_refusal(
+                                &principal.name,
+                                handler.name(),
+                                known.stored_name.as_deref(),
+                            )
+                            .await;
                             Decision::Rejected(Rejection::Ambiguous)
                         }
                         NameCheck::Unavailable => {

@@ -8,7 +8,10 @@ pub(super) fn examine(picture: &Picture) -> Option<Outcome> {
     let directories = picture
         .unchecked_directories
         .iter()
-        .map(|name| format!("the directory {name} has no bind_dn"));
+        .map(|name| match name.as_str() {
+            "rest" => "the REST service cannot be searched".to_owned(),
+            _ => format!("the directory {name} has no bind_dn"),
+        });
     let providers = picture
         .unchecked_providers
         .iter()

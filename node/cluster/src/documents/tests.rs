@@ -52,9 +52,7 @@ async fn a_new_node_does_not_wait_for_a_silent_peer_whose_documents_it_has() {
     let two = site.start("n2", folder.path()).await;
     two.is_ready().await;
     two.questions
-        .answer(exchange::ABOUT, |_, _: exchange::Question| {
-            std::future::pending::<()>()
-        });
+        .answer(ABOUT, |_, _: Question| std::future::pending::<()>());
 
     let three = site.start("n3", folder.path()).await;
     three.is_ready().await;

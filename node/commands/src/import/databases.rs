@@ -156,6 +156,8 @@ fn name(kind: Kind, number: usize) -> String {
 }
 
 fn judge(field: &str, value: &str, password_file: &str) -> Part {
+    const NO_ENCODER: &str =
+        "Without a password encoder, passwords are plain text, and allow_weak_hashes is set";
     let set = |key| Part::Set(key, value.into());
     let check = |note: &str| Part::Check(value.into(), note.to_owned());
     match field {
@@ -163,8 +165,8 @@ fn judge(field: &str, value: &str, password_file: &str) -> Part {
         "user" => set("the user in url"),
         "name" => check("the database gets a new name. If service definitions require this handler, set name before the first login"),
         "password" => Part::Yours(format!("write this password into {password_file}")),
-        "sql" => check(&format!("the query must return user_column and password_column; {EXACT_NAMES}. Set id_column to the primary key")),
-        "tableusers" => check(&format!("the search has become a query; {EXACT_NAMES}. Add the primary key to it, and set id_column")),
+        "sql" => check(&format!("the query must return user_column and password_column; {EXACT_NAMES}. Set id_column to the primary key. {NO_ENCODER}")),
+        "tableusers" => check(&format!("the search has become a query; {EXACT_NAMES}. Add the primary key to it, and set id_column. {NO_ENCODER}")),
         "fielduser" => set("user_column"),
         "fieldpassword" => set("password_column"),
         "fielddisabled" | "fieldexpired" => check("the column must hold a boolean: any other value fails the login, where Apereo CAS reads it as false"),

@@ -152,9 +152,15 @@ pub(super) const RULES: &[(&str, What)] = &[
         What::Dropped("see tickets.max_sessions_per_user and tickets.at_user_limit"),
     ),
     (
+        "cas.authn.policy.*",
+        What::Missing(
+            "the first source that has a user decides alone: see docs/operating/passwords.md",
+        ),
+    ),
+    (
         "cas.authn.*",
         What::Missing(
-            "users come from LDAP (authn.ldap), the users file (authn.file.path) and external \
+            "users come from LDAP (authn.ldap), SQL (authn.sql), REST (authn.rest), the users file (authn.file.path) and external \
              IdPs (authn.upstream)",
         ),
     ),

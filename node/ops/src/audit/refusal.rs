@@ -52,7 +52,7 @@ reasons! {
         "The user name now belongs to an account with another id. The sessions and tokens of the \
          old account no longer work.",
     Ambiguous = "ambiguous":
-        "Several accounts have this user name. Make the names unique in the directory.",
+        "Several accounts have this user name, or it is stored with surrounding spaces. Correct it in the account source.",
     Disabled = "disabled":
         "The account is disabled. Enable it in the directory, database or users file.",
     NoPassword = "no_password":

@@ -47,6 +47,8 @@ pub(super) enum Dependency {
 enum Note {
     Failed(Dependency),
     Deferred,
+    /// The proxy has returned after a failure that is already in the audit log.
+    Repeated,
 }
 
 /// The status with which a request may be handed back.
@@ -110,6 +112,22 @@ impl RequestContext<'_> {
         self.sso
             .hand_back
             .has_note(&self.client.request_id, Note::Deferred)
+    }
+
+    /// Whether the hook has failed in an earlier attempt of the proxy. The refusal is then not audited again.
+    pub(super) async fn repeats_hook_failure(&self) -> bool {
+        let has_failed = self.has_failed(Dependency::Hook);
+        if has_failed {
+            self.add_note(Note::Repeated).await;
+        }
+        has_failed
+    }
+
+    /// Whether another attempt of the proxy has audited the result of this request, or will.
+    pub(super) fn is_audited_elsewhere(&self) -> bool {
+        [Note::Deferred, Note::Repeated]
+            .into_iter()
+            .any(|note| self.sso.hand_back.has_note(&self.client.request_id, note))
     }
 
     #[boxed]

@@ -535,7 +535,7 @@ impl RequestContext<'_> {
         what: impl Into<String>,
         why: Why,
     ) {
-        if self.is_deferred() {
+        if self.is_audited_elsewhere() {
             return;
         }
         self.refer();

@@ -221,7 +221,7 @@ async fn apply_verdict<'a>(
     user: &'a mut User,
     call: HookCall<'a>,
 ) -> Result<(), HookStop> {
-    if context.has_failed(Dependency::Hook) || context.defer_for_hook().await {
+    if context.repeats_hook_failure().await || context.defer_for_hook().await {
         return Err(HookStop::Failed(
             "not called in this attempt of the reverse proxy".to_owned(),
         ));
