@@ -31,3 +31,4 @@ pub mod seal;
 pub mod text;
 pub mod ticket;
 pub mod version;
+pub mod voters;

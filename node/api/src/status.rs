@@ -43,6 +43,8 @@ pub struct Status {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mfa_quorum: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub voters: Option<Voters>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub fenced: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<String>,
@@ -120,6 +122,41 @@ impl Status {
     }
 }
 
+/// `GET /admin/v1/voters` and `POST /admin/v1/voters/recover`
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Voters {
+    /// The list in force.
+    pub names: Vec<String>,
+    /// `null` while the node has no list.
+    pub epoch: Option<u64>,
+    /// The node's `factors.voters`.
+    pub target: Vec<String>,
+    pub blocked: Option<BlockedChange>,
+}
+
+impl Voters {
+    /// Whether the node has a target, and it is not the list in force.
+    pub fn differs_from_target(&self) -> bool {
+        !self.target.is_empty() && self.target != self.names
+    }
+
+    /// Whether an operator has to wait or to act.
+    pub fn is_pending(&self) -> bool {
+        self.differs_from_target() || self.blocked.is_some()
+    }
+}
+
+/// Why the voter list cannot change.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BlockedChange {
+    /// `targets_differ`, `old_release`, `not_ready`, `no_quorum` or `minority`.
+    pub reason: String,
+    pub detail: String,
+    pub remedy: String,
+}
+
 /// A cell of [`Status::matrix`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
@@ -153,7 +190,7 @@ pub struct Bootstrap {
     pub shards_total: usize,
     pub seconds: f64,
     pub seconds_left: Option<f64>,
-    /// `refused` or `no_majority`, if the node will not become ready by a timeout.
+    /// `refused`, `no_majority` or `unreached_nodes`. Only the last ends with a timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
 }
@@ -163,6 +200,9 @@ impl Bootstrap {
     pub fn explain_block(&self) -> Option<&'static str> {
         Some(match self.blocked.as_deref()? {
             "refused" => "a peer has refused it, so a cluster exists already",
+            "unreached_nodes" => {
+                "the seeds and members that it has not reached may have the sessions, so it gives them a minute"
+            }
             _ => "it has reached neither a ready node nor a majority of cluster.expect",
         })
     }

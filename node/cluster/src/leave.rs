@@ -12,14 +12,21 @@ use castor_replication::engine::Removal;
 use crate::questions::Questions;
 
 const ABOUT: &str = "leave";
+/// A voter leaves only once it is no longer one. Older releases would remove it at once, so this is another subject.
+const RETIRE: &str = "retire";
 const TIMEOUT: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than the longest `cluster.drain_timeout`, for which open requests may keep the process running.
 const STOP_MAX: Duration = Duration::from_secs(660);
 
 /// Tells the peers that this node will not come back. Returns whether one of them has heard it.
-pub async fn announce(questions: &Questions) -> bool {
-    let answers = questions.ask_all::<bool>(ABOUT, &(), TIMEOUT).await;
+pub async fn announce(questions: &Questions, handle: &Handle) -> bool {
+    let subject = if is_voter(handle, handle.node()) {
+        RETIRE
+    } else {
+        ABOUT
+    };
+    let answers = questions.ask_all::<bool>(subject, &(), TIMEOUT).await;
     answers
         .into_values()
         .any(|answer| matches!(answer, Ok(true)))
@@ -27,20 +34,32 @@ pub async fn announce(questions: &Questions) -> bool {
 
 /// Answers the announcements of peers from now on.
 pub fn answer(questions: &Questions, handle: &Handle) {
-    let handle = handle.clone();
-    questions.answer(ABOUT, move |from, (): ()| {
+    for (subject, limit) in [(ABOUT, STOP_MAX), (RETIRE, Duration::MAX)] {
         let handle = handle.clone();
-        async move {
-            let Some(Some(leaving)) = find_member(&handle, &from).await else {
-                return false;
-            };
-            tokio::spawn(tokio::time::timeout(
-                STOP_MAX,
-                remove_when_gone(handle, leaving),
-            ));
-            true
-        }
-    });
+        questions.answer(subject, move |from, (): ()| {
+            let handle = handle.clone();
+            async move {
+                let Some(Some(leaving)) = find_member(&handle, &from).await else {
+                    return false;
+                };
+                tokio::spawn(tokio::time::timeout(
+                    limit,
+                    remove_when_gone(handle, leaving),
+                ));
+                true
+            }
+        });
+    }
+}
+
+/// Whether a node is in the list in force or in the target.
+fn is_voter(handle: &Handle, node: &NodeName) -> bool {
+    let voters = &handle.reachability().voters;
+    voters.target.contains(node)
+        || voters
+            .list
+            .as_ref()
+            .is_some_and(|list| list.names.contains(node))
 }
 
 /// The process that has this name; `None` if replication does not answer.
@@ -63,7 +82,9 @@ async fn remove_when_gone(handle: Handle, leaving: Member) {
             Some(_) => return,
             None => continue,
         }
-        if let Ok(Removal::Done(_)) = handle.remove_member(leaving.node.clone()).await {
+        if !is_voter(&handle, &leaving.node)
+            && let Ok(Removal::Done(_)) = handle.remove_member(leaving.node.clone()).await
+        {
             return;
         }
     }

@@ -42,6 +42,7 @@ mod table;
 mod throttle;
 mod token;
 mod upgrade;
+mod voters;
 
 use std::process::ExitCode;
 use std::sync::LazyLock;
@@ -82,6 +83,7 @@ enum Command {
     Resume(drain::ResumeArgs),
     Shutdown(drain::ShutdownArgs),
     StartAlone(outage::StartAloneArgs),
+    Voters(voters::VotersArgs),
     Services(services::ServicesArgs),
     Settings(settings::SettingsArgs),
     Oidc(oidc::OidcArgs),
@@ -161,6 +163,7 @@ pub fn main(programs: Programs) -> ExitCode {
         Command::Drain(args) => drain::drain(&args),
         Command::Resume(args) => drain::resume(&args),
         Command::Shutdown(args) => drain::shutdown(&args),
+        Command::Voters(args) => voters::run(&args),
         Command::StartAlone(args) => outage::start_alone(&args),
         Command::Services(args) => services::run(&args),
         Command::Settings(args) => settings::run(&args),

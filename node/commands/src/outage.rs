@@ -13,7 +13,7 @@ use castor_config::value::Value as _;
 
 /// Lets a waiting node become ready without its peers, for disaster recovery.
 ///
-/// A node waits if a peer has rejected it, or if it has not reached a majority of cluster.expect.
+/// A node waits if a peer has rejected it, or if it has not reached the nodes of cluster.expect.
 /// Run this on one node only, and only if the others are lost: it starts a new cluster without
 /// their sessions. Other nodes then sync from this one.
 #[derive(Debug, Args)]

@@ -27,7 +27,7 @@ pub(super) struct ServeArgs {
 #[derive(Clone, Debug, Args)]
 pub(super) struct SourceArgs {
     /// Configuration file. The default file may be missing if CASTOR_SECTION__SETTING variables are set.
-    #[arg(long, value_name = "FILE", default_value = config::DEFAULT_FILE)]
+    #[arg(long, value_name = "FILE", default_value = config::DEFAULT_FILE, env = config::FILE_VARIABLE)]
     pub(super) config: PathBuf,
     /// Sets one setting, overriding the file and the environment. Can be repeated.
     #[arg(long, value_name = "SECTION.KEY=VALUE")]

@@ -84,8 +84,15 @@ fn connectivity(status: &Status) -> String {
         out.push_str(&harmless(&format!("seed {}: {}", seed.seed, seed.detail)));
         out.push('\n');
     }
+    out.extend(
+        status
+            .voters
+            .as_ref()
+            .filter(|voters| voters.is_pending())
+            .map(super::voters::describe),
+    );
     if status.mfa_quorum == Some(false) {
-        out.push_str("no MFA quorum: most of factors.voters are unreachable or have just started; see `castor factors without-quorum`\n");
+        out.push_str("no MFA quorum: most voters are unreachable or have just started; see `castor factors without-quorum`\n");
     }
     out
 }

@@ -42,15 +42,19 @@ section! {
         /// unless a peer has rejected it or `cluster.expect` is set.
         bootstrap_wait: Period = "5s" in "0s"..="10m", Restart;
         /// Expected number of nodes, for orchestrators such as Kubernetes. If set, an empty node
-        /// becomes ready only after its initial sync from a ready node, or after it has reached a
-        /// majority of this number. `castor start-alone` overrides this.
-        expect: Option<usize> = "" in "1"..="30", Restart;
+        /// becomes ready only after its initial sync from a ready node, or after it has reached this
+        /// number and all nodes that it knows of. After a minute, a majority of this number is enough.
+        /// `castor start-alone` ends the wait.
+        expect: Option<usize> = "" in "1"..="30", Reload;
         /// How long a stopping node may take to finish open requests and replicate its last
         /// changes.
         drain_timeout: Period = "15s" in "1s"..="10m", Restart;
+        /// How long a drained node keeps running while the cluster needs its vote or its sessions. Set it if an
+        /// orchestrator may stop several nodes at once. If no other node is starting or serving, it waits at most 30 s.
+        handover_timeout: Period = "0s" in "0s"..="10m", Reload;
         /// Whether the node leaves the cluster when it stops after a complete drain, as if
         /// `castor members remove` had been run. It rejoins when it starts again. Set it on nodes
-        /// that autoscaling removes. Nodes in `factors.voters` never leave.
+        /// that autoscaling removes. A voter stays a member until it is no longer a voter.
         leave_on_stop: bool = "false", Reload;
         /// How long a node may be unreachable before it is removed from the member list.
         forget_after: Period = "24h" in "1m"..="30d", Restart;

@@ -20,7 +20,8 @@ section! {
         demanded_from: Option<Moment> = "", Shared;
         /// The MFA quorum: the nodes that decide by majority whether a code, a passkey challenge or
         /// a `private_key_jwt` has already been used. Three nodes are recommended, and five is the
-        /// maximum. The list must be the same on every node. Without it, none of these credentials
+        /// maximum. This is a target: the cluster [changes its voters](../operating/cluster.md#changing-the-voters) when all
+        /// running nodes have the same list. Without voters, none of these credentials
         /// is accepted and no user's factors can be changed. A node without `cluster.advertise` has
         /// no peers and needs no list.
         voters: Vec<NodeName> = "", Reload;

@@ -46,7 +46,7 @@ mod web;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use castor_proto::ids::NodeName;
+use castor_proto::voters::VoterSet;
 
 pub use attributes::{
     AttributeSource, AttributeSources, DatabaseSettings, Merge, SESSION_ATTRIBUTES_MAX,
@@ -90,6 +90,9 @@ use source::{Entry, Raw};
 
 /// The configuration file when `--config` is missing.
 pub const DEFAULT_FILE: &str = "/etc/castor/castor.toml";
+
+/// The variable that replaces [`DEFAULT_FILE`], so that commands in a container read what its server reads.
+pub const FILE_VARIABLE: &str = "CASTOR_CONFIG";
 
 /// The environment variable that names the file of a join token.
 pub const TOKEN_FILE_VARIABLE: &str = "CASTOR_TOKEN_FILE";
@@ -203,9 +206,9 @@ impl Config {
         load(&Sources::default()).map(|loaded| loaded.config)
     }
 
-    /// The nodes that decide about one-time codes. A node without others decides alone.
-    pub fn voters(&self) -> Vec<NodeName> {
-        let voters = self.factors.voters.clone();
+    /// The nodes that should decide about one-time codes. A node without others decides alone.
+    pub fn target_voters(&self) -> VoterSet {
+        let voters: VoterSet = self.factors.voters.iter().cloned().collect();
         let cluster = &self.cluster;
         let finds_address = cluster.listen.ip().is_unspecified() && !cluster.seeds.is_empty();
         if voters.is_empty() && cluster.advertise.is_none() && !finds_address {
@@ -242,7 +245,7 @@ impl Config {
             reader.note_key("http.public_url", says);
         }
         self.factors
-            .check(reader, self.voters().is_empty(), public_url);
+            .check(reader, self.target_voters().is_empty(), public_url);
     }
 }
 

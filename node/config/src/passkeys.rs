@@ -37,7 +37,7 @@ impl Passkeys {
         if config.http.public_url.is_none() {
             needs("needs http.public_url, because a passkey works only at one host");
         }
-        if config.voters().is_empty() {
+        if config.target_voters().is_empty() {
             needs(
                 "needs factors.voters, the quorum that prevents a passkey login from being \
                  replayed",

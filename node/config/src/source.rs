@@ -17,6 +17,9 @@ use castor_util::text::{decode, look_alike};
 /// Largest configuration or secret file that is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// Names a second file, whose settings override those of the first. Unlike the environment, it can change while the node runs.
+const OVERRIDE_VARIABLE: &str = "CASTOR_CONFIG_OVERRIDE";
+
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -107,10 +110,19 @@ impl Sources {
         // A variable that is not UTF-8 cannot be meant for Castor.
         let env = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
-            .filter(|(name, _)| env_key(name).is_some())
+            .filter(|(name, _)| env_key(name).is_some() || name == OVERRIDE_VARIABLE)
             .map(|(name, value)| (name, value.to_string_lossy().into_owned()))
             .collect();
         Self { file, env, set }
+    }
+
+    /// The file that `CASTOR_CONFIG_OVERRIDE` names.
+    pub fn override_file(&self) -> Option<PathBuf> {
+        let (_, path) = self
+            .env
+            .iter()
+            .find(|(name, path)| name == OVERRIDE_VARIABLE && !path.is_empty())?;
+        Some(path.into())
     }
 
     /// Reads the file, when one is named.
@@ -137,6 +149,15 @@ impl Sources {
         let mut problems = Vec::new();
         if let Some(path) = &self.file {
             merge_file(path, text, known, &mut entries, &mut problems);
+        }
+        if let Some(path) = self.override_file() {
+            match read_bounded(&path) {
+                Ok(text) => merge_file(&path, &text, known, &mut entries, &mut problems),
+                Err(error) => problems.push(Problem::new(format!(
+                    "{OVERRIDE_VARIABLE}: cannot read {}: {error}",
+                    path.display()
+                ))),
+            }
         }
         for (name, value) in &self.env {
             let Some(key) = env_key(name) else { continue };

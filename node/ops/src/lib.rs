@@ -25,3 +25,4 @@ pub mod replica;
 pub mod server;
 #[doc(hidden)]
 pub mod testing;
+pub mod voters;

@@ -67,6 +67,7 @@ fn describe(handle: &Handle, readiness: Readiness, status: &engine::Status) -> S
         reaches: Some(reaches(handle, status)),
         mfa_quorum: (reachability.quorum != Quorum::NoVoters)
             .then_some(reachability.quorum == Quorum::Present),
+        voters: Some(crate::voters::describe(&reachability.voters)),
         store_limit_bytes: Some(status.bytes_max),
         fenced: Some(status.fenced),
         upgrade: Some(status.upgrade.as_str().to_owned()),

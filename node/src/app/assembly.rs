@@ -117,6 +117,12 @@ impl Assembly {
             .chain(generations)
             .chain(peaks)
             .chain(votes)
+            .chain(
+                shared
+                    .voters
+                    .clone()
+                    .map(|voters| tokio::spawn(voters.follow())),
+            )
             .chain([advice])
             .collect()
     }

@@ -24,6 +24,7 @@ mod store_limit;
 use std::sync::Arc;
 use std::time::Duration;
 
+use castor_cluster::voters::{UnreadableVoterFile, VoterFile};
 use castor_proto::version::CURRENT;
 use castor_replication::driver::Handle;
 use tokio::task::JoinHandle;
@@ -89,6 +90,12 @@ impl AppError {
     }
 }
 
+impl From<UnreadableVoterFile> for AppError {
+    fn from(error: UnreadableVoterFile) -> Self {
+        Self::Configuration(vec![format!("node.state_folder: {error}")])
+    }
+}
+
 /// A running node.
 pub struct App {
     live: Live,
@@ -136,8 +143,15 @@ impl App {
         let help_desk = help_desk::bind(&config.ops)?;
         let audit = open_audit(&checked, http.listen(), &clock, &metrics)?;
         let first_start = config.node.is_of_new_demo();
+        let voter_file = VoterFile::open(&config.node.state_folder, &checked.node)?;
         let stored = documents::open(&checked, &clock, &metrics)?;
-        let replica = Replica::start(&checked, metrics.registry(), first_start).await?;
+        let replica = Replica::start(
+            &checked,
+            metrics.registry(),
+            first_start,
+            voter_file.names(),
+        )
+        .await?;
         show_times(&checked, &metrics);
         let assembly = Assembly::new(
             &checked,
@@ -145,6 +159,7 @@ impl App {
                 handle: replica.handle().clone(),
                 present: Some(replica.present()),
                 stored: Some(stored),
+                voter_file: Some(voter_file),
                 audit,
                 metrics,
                 clock,
@@ -253,7 +268,9 @@ impl App {
     async fn stop(self) {
         let limit = self.live.load().cluster.drain_timeout.0;
         let delay = self.live.load().http.drain_delay.0;
-        lifecycle::extend(delay + limit + 4 * LAST_GRACE);
+        lifecycle::extend(
+            delay + limit + self.live.load().cluster.handover_timeout.0 + 4 * LAST_GRACE,
+        );
         tracing::info!("draining");
         // When all nodes stop, there is none to which a proxy could turn meanwhile.
         let drains = match self.snapshots.is_asked().await {
@@ -268,12 +285,11 @@ impl App {
         let mut progress = self.handle.progress();
         let drained = progress.wait_for(|progress| progress.drained);
         let is_drained = tokio::time::timeout(limit, drained).await.is_ok();
-        if is_drained {
-            self.leave_if_wanted().await;
-        } else {
+        if !is_drained {
             // Log reference: listeners/drain | Requests took longer than `cluster.drain_timeout` | Raise it, together with `TimeoutStopSec`
             tracing::warn!(?limit, "the drain did not finish in time");
         }
+        self.hand_over(is_drained).await;
         self.tasks.iter().for_each(JoinHandle::abort);
         // Accepted requests still get an answer: on a busy machine a sign-in waits for its password check.
         let left = limit.saturating_sub(began.elapsed());
@@ -310,15 +326,23 @@ impl App {
         tracing::info!("stopped");
     }
 
-    /// Voters stay members, because the MFA quorum depends on them. So do all nodes when the whole cluster stops.
-    async fn leave_if_wanted(&self) {
-        let config = self.live.load_full();
-        let is_voter = config.voters().contains(self.handle.node());
-        let is_wanted =
-            config.cluster.leave_on_stop && !is_voter && !self.snapshots.is_asked().await;
-        if let Some(questions) = self.questions.as_ref().filter(|_| is_wanted) {
-            let confirmed = castor_cluster::leave::announce(questions).await;
-            tracing::info!(confirmed, "leaving the cluster");
+    /// When the whole cluster stops, nobody takes over and all nodes stay members.
+    async fn hand_over(&self, is_drained: bool) {
+        if self.snapshots.is_asked().await {
+            return;
+        }
+        let cluster = self.live.load().cluster.clone();
+        castor_cluster::handover::wait(&self.handle, cluster.handover_timeout.0).await;
+        if let Some(questions) = self
+            .questions
+            .as_ref()
+            .filter(|_| is_drained && cluster.leave_on_stop)
+        {
+            let confirmed = castor_cluster::leave::announce(questions, &self.handle).await;
+            tracing::info!(
+                confirmed,
+                "leaving the cluster, unless this node remains a voter"
+            );
         }
     }
 }

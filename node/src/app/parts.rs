@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use castor_cluster::voters::{VoterFile, Voters};
 use castor_replication::driver::{Handle, Present};
 
 use super::lists::Lists;
@@ -76,6 +77,8 @@ pub struct Shared {
     pub documents: Option<Documents>,
     /// Asks the other nodes; absent in the simulated network, which has no links for it.
     pub questions: Option<Questions>,
+    /// The voter list; absent if it is fixed.
+    pub voters: Option<Voters>,
     /// Log levels; absent if the node does not log.
     pub logging: Option<Logging>,
     /// The pauses between attempts to send a mail.
@@ -91,6 +94,8 @@ pub struct Base {
     pub present: Option<Arc<Present>>,
     /// The documents on the disk; absent in the simulated network, which has no disk.
     pub stored: Option<Stored>,
+    /// The stored voter list. Without it, the configured voters are fixed.
+    pub voter_file: Option<VoterFile>,
     /// The audit record.
     pub audit: Audit,
     /// Every metric.
@@ -135,6 +140,12 @@ impl Shared {
         let limit = LimitMetrics::register(registry).map_err(AppError::metrics)?;
         let tickets = Tickets::new(handle.clone(), live.clone()).counting(limit);
         let network = documents.clone().zip(questions.clone());
+        let voters = base
+            .voter_file
+            .zip(network.clone())
+            .map(|(file, (documents, questions))| {
+                Voters::new(file, handle.clone(), live.clone(), questions, documents)
+            });
         let network = network.map(|(documents, questions)| Network {
             outbound: outbound.clone(),
             documents,
@@ -157,6 +168,7 @@ impl Shared {
         let record = |_| recorder(checked, &live, &audit, (&handle, &metrics));
         let recorder = documents.as_ref().map(record);
         Ok(Self {
+            voters,
             recorder: recorder.transpose()?,
             keys: keys.map_err(AppError::metrics)?,
             snapshots: Snapshots::new(&live.load(), handle.clone(), rng.clone()),

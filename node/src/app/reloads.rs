@@ -92,7 +92,13 @@ pub(super) fn reloader(checked: &Checked, shared: &Shared) -> Reloader {
 fn configuration(reloader: &mut Reloader, loaded: &Loaded, shared: &Shared) {
     let (live, logging) = (shared.live.clone(), shared.logging.clone());
     let degraded = shared.metrics.degraded.clone();
-    let files: Vec<PathBuf> = loaded.sources.file.iter().cloned().collect();
+    let files: Vec<PathBuf> = loaded
+        .sources
+        .file
+        .iter()
+        .cloned()
+        .chain(loaded.sources.override_file())
+        .collect();
     reloader.add("configuration", files, move || {
         let waiting = live.reload().map_err(|error| error.to_string())?;
         if !waiting.is_empty() {

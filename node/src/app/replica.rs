@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_proto::version::VersionRange;
+use castor_proto::voters::VoterSet;
 use castor_replication::driver::{
     self, Cluster, ClusterError, Handle, NetworkConfig, Parts, Present, network,
 };
@@ -41,6 +42,7 @@ impl Replica {
         checked: &Checked,
         registry: &Registry,
         first_start: bool,
+        stored_voters: Option<VoterSet>,
     ) -> Result<Self, AppError> {
         let advertise = advertised(&checked.loaded.config).await?;
         let (mut net, mut parts) = plan(checked, advertise, registry)?;
@@ -55,6 +57,10 @@ impl Replica {
             tune(engine);
             engine.first_start = first_start;
             engine.bytes_max = bytes_max;
+            engine.has_fixed_voters = false;
+            if let Some(voters) = stored_voters {
+                engine.voters = voters;
+            }
         });
         let started = Cluster::run(net, Arc::clone(&checked.identity), parts).await;
         started.map(Self).map_err(|error| refused(&error))
@@ -145,7 +151,7 @@ fn refused(error: &ClusterError) -> AppError {
 fn tuned(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) + Send> {
     let (cluster, zone) = (config.cluster.clone(), config.node.zone.clone());
     let hold = config.tickets.snapshot == Snapshot::OnStop;
-    let tuning = tuning(config);
+    let (tuning, voters) = (tuning(config), config.target_voters());
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     Box::new(move |engine: &mut engine::Config| {
         engine.view_size = cluster.view_size;
@@ -153,8 +159,9 @@ fn tuned(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) + Send> {
         engine.bootstrap_wait = micros(cluster.bootstrap_wait.0);
         engine.drain_timeout = micros(cluster.drain_timeout.0);
         engine.forget_after = micros(cluster.forget_after.0);
-        engine.expect = cluster.expect.unwrap_or(0);
+
         engine.hold = hold;
+        engine.voters = voters;
         engine.longest_life_ms = 0;
         engine.tune(tuning);
     })
@@ -169,7 +176,7 @@ pub(super) fn tuning(config: &Config) -> Tuning {
         .then_some(tickets.remember_me.max_life.0);
     let longest_life = remembered.unwrap_or_default().max(tickets.tgt.max_life.0);
     Tuning {
-        voters: config.voters(),
+        expect: config.cluster.expect.unwrap_or(0),
         entries_max: tickets.max_sessions,
         tell_expired: config.logout.on_expiry && config.logout.tell_applications,
         longest_life_ms: u64::try_from(longest_life.as_millis()).unwrap_or(u64::MAX),

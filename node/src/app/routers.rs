@@ -207,6 +207,7 @@ fn operators(
     .with_doctor(shared.doctor.clone())
     .with_documents(shared.documents.clone())
     .with_questions(shared.questions.clone())
+    .with_voters(shared.voters.clone())
     .with_recorder(shared.recorder.clone())
     .with_saml(
         saml_report(shared),

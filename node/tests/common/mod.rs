@@ -121,6 +121,7 @@ pub(crate) fn assemble(
 ) -> Assembly {
     let (clock, config) = (Clock::system(), &checked.loaded.config);
     let base = Base {
+        voter_file: None,
         handle,
         present,
         stored: documents.then(|| documents::open(checked, &clock, &metrics).unwrap()),

@@ -164,9 +164,16 @@ fn with_cluster_expect_a_lone_node_waits_for_a_majority_or_an_operator() {
     demo.restart(0);
     wait_until_blocked(&demo);
     demo.restart(1);
-    (0..2).for_each(|node| demo.wait_ready(node));
+    wait::until("the node waits for the third", LIMIT, || {
+        demo.ops(0, "/status")?
+            .body
+            .contains("unreached_nodes")
+            .then_some(())
+    });
+    demo.restart(2);
+    (0..3).for_each(|node| demo.wait_ready(node));
 
-    (0..2).for_each(|node| demo.kill(node));
+    (0..3).for_each(|node| demo.kill(node));
     demo.restart(0);
     wait_until_blocked(&demo);
     let started = run_json(&demo, 0, &["start-alone"]);

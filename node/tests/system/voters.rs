@@ -14,6 +14,41 @@ fn doctor(demo: &Demo) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
+fn set_target(demo: &Demo, node: usize, voters: &[&str]) {
+    let (mut table, node) = (demo.config(node), &demo.cluster.nodes[node]);
+    table["factors"]
+        .as_table_mut()
+        .expect("a section")
+        .insert("voters".to_owned(), voters.to_vec().into());
+    fs::write(&node.config, table.to_string()).expect("the configuration can be written");
+    signal("HUP", node.pid);
+}
+
+#[test]
+fn the_voters_follow_the_files_and_hand_over_their_used_codes() {
+    let demo = Demo::start_with(&["--set", "http.rest=true"]);
+    let step = codes::step();
+    // This uses the current code up, unless the demo has done that already.
+    codes::sign_in(&demo, 0, step);
+    for target in [&["node1"][..], &["node2", "node3"]] {
+        set_target(&demo, 0, target);
+        wait::until("the targets differ", Duration::from_secs(30), || {
+            (demo.status(2)["voters"]["blocked"]["reason"] == "targets_differ").then_some(())
+        });
+        (1..3).for_each(|node| set_target(&demo, node, target));
+        for node in 0..3 {
+            wait::until("the new list", Duration::from_secs(30), || {
+                (demo.status(node)["voters"]["names"] == serde_json::json!(target)).then_some(())
+            });
+        }
+        assert_eq!(codes::sign_in(&demo, 1, step).status, 401);
+    }
+    assert_eq!(
+        codes::sign_in(&demo, 0, codes::step().max(step + 1)).status,
+        201
+    );
+}
+
 #[test]
 fn the_last_voter_goes_on_as_doctor_says_and_nobody_is_signed_out() {
     let mut demo = Demo::start_with(&["--set", "http.rest=true"]);
@@ -22,9 +57,11 @@ fn the_last_voter_goes_on_as_doctor_says_and_nobody_is_signed_out() {
     person.sign_in(&demo.cluster, &left.url, APP);
     demo.kill(1);
     demo.kill(2);
-    let advice = format!("`factors.voters = [\"{}\"]`", left.name);
+
     wait::until("doctor says what to do", Duration::from_secs(30), || {
-        doctor(&demo).contains(&advice).then_some(())
+        doctor(&demo)
+            .contains("castor voters recover")
+            .then_some(())
     });
     let refused = codes::sign_in(&demo, 0, codes::step());
     assert_eq!(refused.status, 503, "{}", refused.body);
@@ -39,11 +76,19 @@ fn the_last_voter_goes_on_as_doctor_says_and_nobody_is_signed_out() {
     demo.admin(0, &["factors", "without-quorum", "--off"]);
     assert_eq!(demo.metric(0, "castor_factor_without_quorum_allowed"), 0.0);
 
-    let mut table = demo.config(0);
-    let factors = table["factors"].as_table_mut().expect("a section");
-    factors.insert("voters".to_owned(), vec![left.name].into());
-    fs::write(&left.config, table.to_string()).expect("the configuration can be written");
-    signal("HUP", left.pid);
+    set_target(&demo, 0, &["node1"]);
+    wait::until(
+        "doctor warns of a rollback",
+        Duration::from_secs(30),
+        || doctor(&demo).contains("voters-differ").then_some(()),
+    );
+    assert_eq!(
+        demo.status(0)["voters"]["epoch"],
+        0,
+        "a file alone changes nothing"
+    );
+    assert!(demo.admin(0, &["voters", "recover"]).status.success());
+    assert!(!demo.admin(0, &["voters", "recover"]).status.success());
     wait::until("codes are accepted", Duration::from_secs(90), || {
         let says = doctor(&demo);
         let is_found = says.contains("too-few-voters") || says.contains("silent-voters");

@@ -88,6 +88,8 @@ pub fn write_for_group(
     hidden.push(name);
     hidden.push(format!(".{}", std::process::id()));
     let beside = path.with_file_name(hidden);
+    // A crash may have left it, and in a container every process has the same id.
+    let _ = std::fs::remove_file(&beside);
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)

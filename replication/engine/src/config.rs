@@ -2,6 +2,7 @@
 
 use castor_proto::ids::{Member, NodeName, ZoneName};
 use castor_proto::version::{self, WireVersion};
+use castor_proto::voters::VoterSet;
 
 /// Microseconds of the monotonic clock.
 pub type Micros = u64;
@@ -21,9 +22,10 @@ pub struct Config {
     pub zone: Option<ZoneName>,
     /// K of rule 2: the wanted number of members in a view, 1, 3 or 5. Default 3.
     pub view_size: usize,
-    /// The nodes that decide who uses a TOTP code, at most 5 and in any order (rule 23). The same on all nodes.
-    /// Default none, so that no code can be used.
-    pub voters: Vec<NodeName>,
+    /// The nodes that decide who uses a TOTP code (rule 23). Default none, so that no code can be used.
+    pub voters: VoterSet,
+    /// Whether `voters` are in force without a stored record, for a host that has no disk. Default true.
+    pub has_fixed_voters: bool,
     /// Length of a step of TOTP codes, milliseconds. Default 30 s.
     pub step_ms: u64,
     /// How long a refresh token that was replaced still gets its successor (rule 37). Default 60 s.
@@ -108,8 +110,9 @@ pub struct Config {
 /// The settings that a running engine takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tuning {
-    /// As [`Config::voters`].
-    pub voters: Vec<NodeName>,
+    /// As [`Config::expect`].
+    pub expect: usize,
+
     /// As [`Config::entries_max`].
     pub entries_max: usize,
     /// As [`Config::tell_expired`].
@@ -122,9 +125,7 @@ pub struct Tuning {
 impl Config {
     /// Takes changed settings.
     pub fn tune(&mut self, tuning: Tuning) {
-        self.voters = tuning.voters;
-        self.voters.sort();
-        self.voters.dedup();
+        self.expect = tuning.expect;
         self.entries_max = tuning.entries_max;
         self.tell_expired = tuning.tell_expired;
         self.longest_life_ms = self.longest_life_ms.max(tuning.longest_life_ms);
@@ -136,7 +137,8 @@ impl Config {
             me,
             zone: None,
             view_size: 3,
-            voters: Vec::new(),
+            voters: VoterSet::default(),
+            has_fixed_voters: true,
             step_ms: 30_000,
             repeated_ms: 60_000,
             first_start: false,
@@ -174,16 +176,6 @@ impl Config {
             failures_max: 100_000,
             ops_max: 65_536,
         }
-    }
-
-    pub(crate) fn voters_digest(&self) -> u64 {
-        let mut hasher = blake3::Hasher::new();
-        for name in &self.voters {
-            hasher.update(name.as_str().as_bytes()).update(b"/");
-        }
-        let mut digest = [0; 8];
-        hasher.finalize_xof().fill(&mut digest);
-        u64::from_le_bytes(digest)
     }
 
     pub(crate) fn is_voter(&self, node: &NodeName) -> bool {

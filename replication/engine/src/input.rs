@@ -106,6 +106,8 @@ pub enum Command {
     ReportVotes(NodeName),
     /// Take the report of another voter.
     RecoverVotes(NodeName, Box<VoteReport>),
+    /// Take a step of voter reconfiguration (rule 43).
+    Voters(Box<crate::VoterInput>),
     /// An operator allows this node to become ready without its peers (rule 40).
     StartAlone,
     /// Tell the body of a service or proxy ticket, if this node still has it. Asks nobody, and consumes nothing.
@@ -191,6 +193,7 @@ impl Command {
                 | Self::Forgive(_)
                 | Self::ReportVotes(_)
                 | Self::RecoverVotes(..)
+                | Self::Voters(_)
                 | Self::StartAlone
         )
     }

@@ -53,6 +53,9 @@ pub use config::{BYTES_MAX, Config, MS, Micros, Tuning};
 pub use consensus::codes::Deciders;
 pub use consensus::single_use::{Code, Once, Value};
 pub use consensus::vote_recovery::VoteReport;
+pub use consensus::voters::{
+    ChangeBlocked, VoterAction, VoterEvent, VoterInput, VoterReplies, VoterStatus,
+};
 pub use input::{Command, GossipMember, Input, NewReusable, NewSingleUse, Now, TicketKeys};
 pub use membership::reachability::{Connectivity, Notice, Quorum, Reachability, Seeds};
 pub use membership::standing::{NodeState, Standing};
@@ -77,6 +80,7 @@ use clock::ticket_time::Clock;
 use consensus::proposer::ClaimOp;
 use consensus::single_use::SingleUseTickets;
 use consensus::vote_recovery::VoteMemory;
+use consensus::voters::Reconfiguration;
 use membership::drain::Drain;
 use membership::peers::Peers;
 use store::failures::FailureGossip;
@@ -120,6 +124,7 @@ pub struct Engine {
     notice: Option<Notice>,
     reachability: Reachability,
     votes: VoteMemory,
+    voters: Reconfiguration,
     stream: Stream,
     single_use: SingleUseTickets,
     numbers: ops::Numbers,
@@ -172,7 +177,7 @@ impl Engine {
     /// `seed` must be new for every process start. `silent_seeds` is the number of configured seeds that have
     /// not answered yet.
     pub fn new(
-        mut config: Config,
+        config: Config,
         keys: TicketKeys,
         store: Arc<Store>,
         stats: Arc<Stats>,
@@ -181,8 +186,7 @@ impl Engine {
         now: Now,
     ) -> Self {
         let mut random = random::Random::new(seed);
-        config.voters.sort();
-        config.voters.dedup();
+
         let clock = Clock::new(now, config.tolerance_ms, store.clock_base());
         store.set_clock_base(clock.base());
         let host = now.wall as i64 - clock.ticket_time(now) as i64;
@@ -194,6 +198,7 @@ impl Engine {
             donor: Donor::default(),
             indexed: IndexedStore::new(Arc::clone(&store), &config, clock.ticket_time(now)),
             votes: VoteMemory::new(config.step_ms),
+            voters: Reconfiguration::new(now.mono),
             config,
             now,
             dates: Dates::new(tolerance_ms, host),
@@ -268,7 +273,7 @@ impl Engine {
             Input::Seeds(seeds) => self.on_seeds(seeds),
             Input::Notices(notices) => self.on_notices(notices),
             Input::Keys(keys) => self.keys = keys,
-            Input::Tuning(tuning) => self.tune(tuning),
+            Input::Tuning(tuning) => self.config.tune(tuning),
             Input::Tick => {}
         }
         while let Some(timer) = self.timers.due(now.mono) {
@@ -360,6 +365,7 @@ impl Engine {
                 self.on_vote_report(from, *report);
                 self.reply(number, Reply::Done);
             }
+            Command::Voters(input) => self.on_voter_input(number, *input),
             Command::StartAlone => self.allow_start_alone(number),
             Command::Refresh { key, shown } => self.refresh(number, key, shown),
             Command::Recall(key) => {

@@ -8,6 +8,7 @@ use castor_proto::ids::{Member, NodeName, TicketTime, ZoneName};
 use castor_proto::message::{PeerMessage, Phase};
 use castor_proto::ticket::{TicketBody, TicketId, TicketKey};
 use castor_proto::version::WireVersion;
+use castor_proto::voters::VoterRecord;
 
 use crate::{Notice, Reachability, StartBlocked, Upgrade, Violation, VoteReport};
 
@@ -220,6 +221,8 @@ pub enum Reply {
     },
     /// To `ReportVotes`; `None` if there is no report yet.
     VoteReport(Option<Box<VoteReport>>),
+    /// To `Voters`: the record to store, and what to do then.
+    Voters(Box<(VoterRecord, crate::VoterAction)>),
     /// To `Status`.
     Status(Box<Status>),
     /// To `Remove`.
@@ -262,6 +265,8 @@ pub enum Event {
     BootstrapProgress(BootstrapStatus),
     /// The node will not become ready by a timeout.
     StartBlocked(StartBlocked),
+    /// Empty nodes start a cluster, although an expected node was not reached (rule 40).
+    StartsWithoutNodes,
     /// Gossip this to the peers.
     Notice(Notice),
     /// What the node reaches has changed.

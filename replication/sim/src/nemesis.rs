@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use castor_engine::Command;
+use castor_proto::voters::{VoterHistory, VoterRecord};
 
 use crate::plan::{Flavour, Plan};
 use crate::random::Random;
@@ -316,27 +317,42 @@ impl Nemesis {
         true
     }
 
-    /// Adds this node to the voters or removes it. As rule 23 demands, all nodes have the list before.
+    /// Gives any target to all nodes, or to some. One of them may lose its disk, and a partition may interrupt the change.
     fn change_voters(&mut self, world: &mut World, node: usize) -> bool {
-        let mut list = world.voters[node].clone();
-        if world.running().any(|(_, node)| node.voters != list) {
-            return false;
-        }
-        let name = World::name(node);
-        match list.iter().position(|known| *known == name) {
-            Some(_) if list.len() == 1 => return false,
-            Some(at) => _ = list.remove(at),
-            None => list.push(name),
-        }
-        list.sort();
+        let chosen = (0..world.size()).filter(|i| *i == node || self.random.once_in(2));
+        let target: Vec<_> = chosen
+            .map(World::name)
+            .take(castor_proto::limits::VIEW_MAX)
+            .collect();
         world
             .story
-            .line(world.now, || format!("voters are to be {list:?}"));
-        world.voters.fill(list);
-        let mut at = world.now;
-        for node in 0..world.size() {
-            at += self.random.between(100, 5_000) * MS;
-            self.later(at, Relief::Restart(node));
+            .line(world.now, || format!("voters are to be {target:?}"));
+        let is_partial = self.random.once_in(4);
+        for own in &mut world.voters {
+            if !is_partial || self.random.once_in(2) {
+                own.clone_from(&target);
+            }
+        }
+        if self.random.once_in(2) {
+            let at = world.now + self.random.below(400 * MS + 3 * world.voter_round_max);
+            let cuts: Vec<_> = (0..world.size())
+                .filter(|i| *i != node)
+                .map(|i| (node, i))
+                .collect();
+            cuts.iter()
+                .for_each(|(a, b)| self.later(at, Relief::Cut(*a, *b)));
+            let end = at + self.duration();
+            self.later(end, Relief::Mend(cuts));
+        }
+        let victim = self.random.below(world.size() as u64) as usize;
+        if self.random.once_in(3)
+            && world.nodes[victim].is_some()
+            && world.running().count() > 1
+            && may_lose_disk(world)
+        {
+            world.crash(victim);
+            world.voter_disks[victim] = Some(VoterRecord::default());
+            self.later(world.now + 500 * MS, Relief::Start(victim));
         }
         true
     }
@@ -401,7 +417,12 @@ impl Nemesis {
         match relief {
             Relief::Start(i) if world.nodes[i].is_none() => {
                 // Nobody corrects the date of a voter that decides alone.
-                if self.flavour == Flavour::Codes && world.voters[i].len() == 1 {
+                let stored = world.voter_disks[i]
+                    .as_ref()
+                    .and_then(|record| record.list.as_ref());
+                if self.flavour == Flavour::Codes
+                    && stored.map_or(world.voters[i].len(), |list| list.names.len()) == 1
+                {
                     world.skew_ms[i] = self.skew_ms[i];
                 }
                 world.start(i);
@@ -464,6 +485,17 @@ impl Nemesis {
             }
         }
     }
+}
+
+/// Rule 44 tolerates lost disks as long as they are a minority of every list that a node still has.
+fn may_lose_disk(world: &World) -> bool {
+    world.voter_disks.iter().flatten().all(|record| {
+        let mut lists = record
+            .list
+            .iter()
+            .chain(record.accepted.iter().map(|(_, next)| next));
+        record.history == VoterHistory::Complete && lists.all(|list| list.names.len() >= 3)
+    })
 }
 
 /// Which nodes are in the zone of this one.

@@ -130,6 +130,11 @@ impl Run {
             // A node that has started again votes after some seconds, and not only after a minute.
             world.step_ms = 4_000;
             world.recovers_votes = true;
+            world
+                .voter_disks
+                .fill(Some(castor_proto::voters::VoterRecord::default()));
+            // Long rounds let faults strike in the middle of a change.
+            world.voter_round_max = [10_000, 150_000, 900_000][(plan.seed % 3) as usize];
         }
         if plan.flavour == Flavour::Refresh {
             // A token is replaced after seconds, and not only after a minute.

@@ -478,6 +478,7 @@ impl<T: Transport> EventLoop<'_, T> {
             Event::Refused { peer, violation } => self.transport.refused(&peer, violation.reason()),
             Event::BootstrapProgress(_)
             | Event::StartBlocked(_)
+            | Event::StartsWithoutNodes
             | Event::Removed { here: false, .. }
             | Event::FencedPeer { .. }
             | Event::DigestsMended { .. }

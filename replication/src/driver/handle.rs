@@ -10,12 +10,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use castor_engine::{VoterAction, VoterInput};
 use castor_proto::delta::{DestroyReason, Entry, ServiceKey, ServiceUse};
 use castor_proto::failures::FailureKey;
 use castor_proto::ids::{ClaimId, NodeName, WallMs};
 use castor_proto::message::Phase;
 use castor_proto::seal::keyring::{KeyRing, Purpose};
 use castor_proto::ticket::{TicketBody, TicketId, TicketKey, TicketKind};
+use castor_proto::voters::VoterRecord;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::board::{Board, Notes};
@@ -313,6 +315,17 @@ impl Handle {
     pub async fn report_votes(&self, to: NodeName) -> Option<VoteReport> {
         match self.ask(Request::Command(Command::ReportVotes(to))).await {
             Ok(Reply::VoteReport(report)) => report.map(|report| *report),
+            _ => None,
+        }
+    }
+
+    /// Takes a step of voter reconfiguration (rule 43); `None` if replication does not answer.
+    pub async fn step_voters(&self, input: VoterInput) -> Option<(VoterRecord, VoterAction)> {
+        match self
+            .ask(Request::Command(Command::Voters(Box::new(input))))
+            .await
+        {
+            Ok(Reply::Voters(output)) => Some(*output),
             _ => None,
         }
     }

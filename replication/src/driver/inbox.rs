@@ -249,7 +249,8 @@ mod tests {
             assert!(handle.ready_within(Duration::from_secs(10)).await);
             let longest = handle.longest_life_ms();
             let one = Tuning {
-                voters: Vec::new(),
+                expect: 0,
+
                 entries_max: 1,
                 tell_expired: false,
                 longest_life_ms: 1,
@@ -281,7 +282,8 @@ mod tests {
             let full = Err(RequestError::Denied(Denied::Full));
             assert_eq!(handle.create(session()).await.map(drop), full);
             let more = Tuning {
-                voters: Vec::new(),
+                expect: 0,
+
                 entries_max: 2,
                 tell_expired: false,
                 longest_life_ms: longest_ms,

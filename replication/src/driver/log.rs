@@ -57,7 +57,18 @@ fn fenced_peer(peer: &Member, reason: &str) {
     );
 }
 
+fn starts_without_nodes() {
+    // Log reference: cluster/unreached | Only empty nodes have met, and the wait for the others has ended | Reconnect the nodes
+    // that `castor status` names, and do not restart them: their sessions return with the connection
+    tracing::warn!("starting without the sessions of the nodes that were not reached");
+}
+
 fn start_blocked(why: StartBlocked) {
+    if why == StartBlocked::UnreachedNodes {
+        return tracing::info!(
+            "waiting up to a minute for unreached nodes, which may have the sessions; `castor status` names them"
+        );
+    }
     tracing::error!(
         reason = why.as_str(),
         "this node will not start a cluster alone; see `castor status`. If the other nodes are gone for good, run \
@@ -89,6 +100,7 @@ pub(super) fn event(event: &Event) {
             "bootstrapped from peers"
         ),
         Event::StartBlocked(why) => start_blocked(*why),
+        Event::StartsWithoutNodes => starts_without_nodes(),
         Event::Drained => tracing::info!("drained"),
         Event::Upgrade(told) => upgrade(*told),
         Event::Fenced => fenced(),

@@ -77,6 +77,7 @@ impl Node {
 
         let audit = open_audit(&checked, listener.listen(), &wall_clock, &metrics)?;
         let base = Base {
+            voter_file: None,
             handle: handle.clone(),
             present: None,
             stored: None,

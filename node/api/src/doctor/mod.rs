@@ -11,6 +11,7 @@ mod nodes;
 mod picture;
 mod reach;
 mod upstreams;
+mod voters;
 
 pub use finding::{Finding, Outcome, finding, only};
 pub use hosts::ending;
@@ -34,7 +35,8 @@ pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
         ("releases", nodes::versions(picture)),
         ("definitions, settings and users", nodes::alike(picture)),
         ("stored definitions and settings", nodes::documents(picture)),
-        ("one-time codes", nodes::voters(picture)),
+        ("one-time codes", voters::check_quorum(picture)),
+        ("voter list", voters::check_target(picture)),
         ("Duo", duo::state(picture)),
         ("OpenID Connect", nodes::provider(picture)),
         (

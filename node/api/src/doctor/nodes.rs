@@ -17,8 +17,6 @@ const HIDDEN_MAX: usize = 5;
 const PAIRS_MAX: usize = 6;
 /// How many nodes a sentence names, if there are many.
 const NAMES_MAX: usize = 5;
-/// A voter that has started votes after no more than this, in seconds.
-const STARTING: u64 = 70;
 /// QUIC works with no less than this, in bytes.
 const DATAGRAM_LEAST: u16 = 1_200;
 
@@ -402,52 +400,6 @@ pub(super) fn documents(picture: &Picture) -> Outcome {
     Outcome::of(findings)
 }
 
-/// Whether a majority of nodes can decide about one-time codes.
-pub(super) fn voters(picture: &Picture) -> Outcome {
-    let Some(voters) = &picture.voters else {
-        return Outcome::Untested("no user needs them".to_owned());
-    };
-    if voters.is_empty() {
-        return Outcome::bad(
-            "no-voters",
-            "Every one-time code is refused, because `factors.voters` is empty.".to_owned(),
-            "List the same three nodes there on every node, and run `systemctl reload castor` on \
-             each.",
-        );
-    }
-    let running = running(picture);
-    let (there, missing): (Vec<_>, Vec<_>) = voters
-        .iter()
-        .partition(|node| running.contains(node.as_str()));
-    if there.len() > missing.len() {
-        return awake(picture, voters.len(), &there);
-    }
-    let missing: Vec<&str> = missing.into_iter().map(String::as_str).collect();
-    let missing = missing.join(" and ");
-    // Nobody can decide by the old list any more, so the new one may be any.
-    let others = running.iter().copied();
-    let others = others.filter(|node| !there.iter().any(|known| known == node));
-    let left = there.iter().map(|node| node.as_str()).chain(others);
-    let left = left.take(if running.len() < 3 { 1 } else { 3 });
-    let left: Vec<String> = left.map(|node| format!("\"{node}\"")).collect();
-    let remedy = format!(
-        "Start or reconnect these nodes, or correct their names in the files of all nodes. \
-         Meanwhile, `castor factors without-quorum --for 4h` lets this node accept codes. If \
-         {missing} are off, and stay off for good: set `factors.voters = [{}]` in `castor.toml` \
-         of every running node, and run `systemctl reload castor` there. No user is logged out, \
-         and codes work after a minute.",
-        left.join(", ")
-    );
-    Outcome::bad(
-        "too-few-voters",
-        format!(
-            "There is no MFA quorum, because {missing} of `factors.voters` cannot be reached. TOTP codes and passkeys are \
-             refused, unless an operator has allowed them."
-        ),
-        remedy,
-    )
-}
-
 /// Whether applications that speak OpenID Connect can sign people in.
 pub(super) fn provider(picture: &Picture) -> Outcome {
     let provider = &picture.oidc_provider;
@@ -466,32 +418,6 @@ pub(super) fn provider(picture: &Picture) -> Outcome {
     };
     let says = format!("{clients} OpenID Connect, but OIDC logins fail: {lacks}.");
     Outcome::bad("openid-connect", says, remedy)
-}
-
-/// Whether enough of the voters that run vote already.
-fn awake(picture: &Picture, voters: usize, there: &[&String]) -> Outcome {
-    let silent = there.iter().map(|node| picture.silent.get(*node));
-    let mut waits: Vec<u64> = silent.map(|wait| wait.copied().unwrap_or(0)).collect();
-    waits.sort_unstable();
-    match waits.get(voters / 2) {
-        None | Some(0) => Outcome::Good,
-        Some(seconds) if *seconds > STARTING => Outcome::bad(
-            "silent-voters",
-            format!(
-                "One-time codes cannot be checked for another {seconds} s, because the clocks of most hosts were ahead and have been set back."
-            ),
-            "Restart the nodes in `factors.voters`, one after the other, with a minute between.",
-        ),
-        Some(seconds) => Outcome::bad(
-            "silent-voters",
-            format!(
-                "One-time codes cannot be checked for another {seconds} s, because most of \
-                 `factors.voters` have just started or loaded a new list of voters, or their \
-                 clocks differ."
-            ),
-            "Wait. A voter recovers faster if all other voters are running.",
-        ),
-    }
 }
 
 #[cfg(test)]

@@ -57,6 +57,8 @@ pub(super) enum Question {
     SummaryAfter(Option<Id>),
     /// Give me all versions of these, without the first ones, which I have got already.
     Give(Vec<Id>, usize),
+    /// Releases before 0.3 do not know this question.
+    VoterState,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -70,6 +72,11 @@ pub(super) enum Reply {
     Summary(Vec<(Id, String)>),
     /// The next versions, and whether there are more.
     Given(Vec<String>, bool),
+    /// The id of the list under which the node votes, and the digest of its documents.
+    VoterState {
+        list_in_force: Option<String>,
+        digest: u128,
+    },
 }
 
 /// Cuts a list into pieces that fit a message.
@@ -109,6 +116,7 @@ impl Documents {
                 }
                 Reply::Taken(why)
             }
+            Question::VoterState => self.voter_state(),
             Question::Summary => self.summary(None, usize::MAX),
             Question::SummaryAfter(last) => self.summary(last.as_ref(), SUMMARY_MAX),
             Question::Give(ids, skip) => {
@@ -342,7 +350,7 @@ impl Documents {
     }
 
     /// Takes what another node has and this one lacks.
-    async fn fetch(&self, node: &NodeName) -> anyhow::Result<()> {
+    pub(super) async fn fetch(&self, node: &NodeName) -> anyhow::Result<()> {
         let questions = &self.0.questions;
         let mut last = None;
         loop {

@@ -4,15 +4,15 @@
 //! and of another one that is alive, if there is one; a change that one of the nodes cannot take is refused before any of
 //! them has it; an author who has not seen the latest version is told so; nothing that was deleted comes back.
 //!
-//! `castor-documents` has the versions, their order and the disk, [`mod@exchange`] what nodes tell each other, [`mod@most`]
+//! `castor-documents` has the versions, their order and the disk, [`mod@exchange`] what nodes tell each other, [`mod@quorum`]
 //! what needs a majority, [`mod@restore`] puts a backup in force, [`mod@secrets`] seals what must not lie open on a disk. [`saml_key`] and
 //! [`name_ids`] have the form of documents that several modules read.
 
 mod applied;
 mod exchange;
-mod most;
 pub mod name_ids;
 pub mod oidc_key;
+mod quorum;
 mod restore;
 mod revocation;
 pub mod saml_key;
@@ -44,6 +44,7 @@ use name_ids::NAME_IDS;
 use secrets::{DATA_KEY, Vault};
 
 pub use applied::StillLoading;
+pub(crate) use quorum::VOTERS;
 pub use restore::{Naming, Restore};
 pub use revocation::{
     ServiceEdit, ServiceTransition, TransitionCheck, Transitions, list_revocations,

@@ -2,13 +2,20 @@
 //!
 //! Does not: compute codes, or judge which steps are present ones. The caller does both before.
 
-use castor_proto::ids::{ClaimId, NodeName, WallMs};
+use std::time::Duration;
+
+use castor_proto::ids::{ClaimId, WallMs};
 use castor_replication::engine::{ClaimOutcome, Code, Deciders, Once, Quorum, Value};
+use castor_util::clock::timer_now;
 
 use super::Replica;
 
 /// The longest life of a value that is used once, in milliseconds.
 pub const VALUE_LIFE_MAX_MS: u64 = Value::LIFE_MAX_MS;
+
+/// How long a claim is retried while the voters change.
+const CHANGE_WAIT: Duration = Duration::from_secs(3);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The result of using a one-time code or value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,9 +30,10 @@ pub enum UsedOnce {
 }
 
 impl Replica {
-    /// The nodes that decide it by majority.
-    pub fn voters(&self) -> Vec<NodeName> {
-        self.config.load().voters()
+    /// Whether the cluster has voters, or is to have some.
+    pub fn has_voters(&self) -> bool {
+        self.handle.reachability().quorum != Quorum::NoVoters
+            || !self.config.load().target_voters().is_empty()
     }
 
     /// The voters if they have a quorum, otherwise the live nodes (rule 42).
@@ -81,7 +89,17 @@ impl Replica {
 
     async fn decide_once(&self, once: Once, attempt: &str, deciders: &Deciders) -> UsedOnce {
         let claim = ClaimId(short(attempt.as_bytes()));
-        match self.handle.use_once(once, deciders.clone(), claim).await {
+        let began = timer_now();
+        let outcome = loop {
+            let outcome = self.handle.use_once(once, deciders.clone(), claim).await;
+            let may_retry = matches!(outcome, ClaimOutcome::NoQuorum)
+                && self.handle.reachability().voters.is_changing;
+            if !may_retry || began.elapsed() > CHANGE_WAIT {
+                break outcome;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        };
+        match outcome {
             ClaimOutcome::Won(_) | ClaimOutcome::Replayed(_) => UsedOnce::Won,
             ClaimOutcome::Lost | ClaimOutcome::Expired => UsedOnce::Lost,
             ClaimOutcome::NoQuorum | ClaimOutcome::Unknown | ClaimOutcome::Destroyed => {

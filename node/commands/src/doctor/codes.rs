@@ -1,7 +1,7 @@
 //! The codes of all findings. The comment above a code is its section in docs/reference/doctor.md, which is generated from this file.
 
 /// A code never changes its meaning, because operators accept findings by it.
-pub(super) const CODES: [&str; 49] = [
+pub(super) const CODES: [&str; 50] = [
     // A certificate has expired, or expires within 14 days. A node with an expired certificate cannot connect to its peers:
     // [renew it](../operating/keys.md). The check also covers the last certificate of an external SAML IdP, and
     // [Castor's own certificate for that IdP](../operating/upstream.md#saml-2).
@@ -165,6 +165,8 @@ pub(super) const CODES: [&str; 49] = [
     //    after a minute.
     // 3. Give any replacement host the new list, too. Then [add voters one at a time](../operating/factors.md#the-mfa-quorum).
     "too-few-voters",
+    // The voters in force are not `factors.voters` on every node, so a rollback to a release before 0.3 is unsafe.
+    "voters-differ",
     // All nodes run the new release, and a rollback is still possible. Run `castor upgrade finish` to
     // [complete the upgrade](../operating/cluster.md#rolling-upgrade).
     "upgrade-open",

@@ -68,7 +68,7 @@ enum SetupCommand {
 #[derive(Debug, Args)]
 struct ExportArgs {
     /// Configuration file of the node.
-    #[arg(long, value_name = "FILE", default_value = config::DEFAULT_FILE)]
+    #[arg(long, value_name = "FILE", default_value = config::DEFAULT_FILE, env = config::FILE_VARIABLE)]
     config: PathBuf,
 }
 

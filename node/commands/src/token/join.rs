@@ -51,7 +51,7 @@ pub(crate) struct JoinArgs {
     #[arg(long, value_name = "DIR", default_value = "/etc/castor/pki")]
     dir: PathBuf,
     /// Configuration file. If it does not exist, it is created from the token.
-    #[arg(long, value_name = "FILE", default_value = DEFAULT_FILE)]
+    #[arg(long, value_name = "FILE", default_value = DEFAULT_FILE, env = castor_config::FILE_VARIABLE)]
     config: PathBuf,
     /// Installs only certificates and keys, and no configuration.
     #[arg(long)]

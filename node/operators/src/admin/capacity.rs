@@ -95,7 +95,7 @@ impl Admin {
             nodes: members.into_iter().map(node).collect(),
             max_sessions: config.tickets.max_sessions,
             max_ticket_bytes: status.bytes_max,
-            voters: config.voters().iter().map(ToString::to_string).collect(),
+            voters: self.list_voters(),
             view_size: config.cluster.view_size,
         })
     }

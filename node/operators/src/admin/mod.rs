@@ -43,6 +43,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
+use castor_cluster::voters::Voters;
 use castor_replication::driver::{Handle, RequestError};
 use castor_web::routing::{delete, get, post};
 use tokio::sync::Semaphore;
@@ -116,6 +117,7 @@ pub struct Admin {
     chain: Option<Chain>,
     questions: Option<Questions>,
     recorder: Option<Recorder>,
+    voters: Option<Voters>,
     saml: Option<SamlReport>,
     saml_trial: Option<RunSamlTrial>,
     federation: Option<federation::Federation>,
@@ -211,6 +213,7 @@ impl Admin {
             chain: None,
             questions: None,
             recorder: None,
+            voters: None,
             saml: None,
             saml_trial: None,
             federation: None,
@@ -223,6 +226,22 @@ impl Admin {
     pub fn with_demo(mut self, demo: Option<DemoFill>) -> Self {
         self.demo = demo.map(Arc::new);
         self
+    }
+
+    /// Allows `castor voters recover`.
+    #[must_use]
+    pub fn with_voters(mut self, voters: Option<Voters>) -> Self {
+        self.voters = voters;
+        self
+    }
+
+    /// The voters in force, or the target while there are none.
+    fn list_voters(&self) -> Vec<String> {
+        let list = self.handle.reachability().voters.list.clone();
+        list.map_or_else(|| self.config.load().target_voters(), |list| list.names)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
     }
 
     /// Shares the health that proxies and monitoring see.

@@ -1,4 +1,4 @@
-//! What an operator decides on one node during an outage: to start alone, and to accept MFA without the quorum.
+//! What an operator decides on one node during an outage: to start alone, to recover the voters, and to accept MFA without the quorum.
 
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ const READY_WAIT: Duration = Duration::from_secs(8);
 pub(super) fn routes() -> Router<Admin> {
     Router::new()
         .route("/admin/v1/start-alone", post(start_alone))
+        .route("/admin/v1/voters", get(show_voters))
+        .route("/admin/v1/voters/recover", post(recover_voters))
         .route(
             "/admin/v1/factors/without-quorum",
             get(show_without_quorum).merge(post(allow_without_quorum)),
@@ -39,6 +41,39 @@ async fn start_alone(State(admin): State<Admin>, Extension(actor): Extension<Act
     }
     let state = replica::word(admin.health.readiness()).to_owned();
     Json(lifecycle::State { state }).into_response()
+}
+
+async fn show_voters(State(admin): State<Admin>) -> Response {
+    Json(castor_ops::voters::describe(
+        &admin.handle.reachability().voters,
+    ))
+    .into_response()
+}
+
+async fn recover_voters(
+    State(admin): State<Admin>,
+    Extension(actor): Extension<Actor>,
+) -> Response {
+    let Some(voters) = admin.voters.clone() else {
+        return refusal(StatusCode::NOT_FOUND, "this node stores no voter list");
+    };
+    // In its own task, so that the audit event is written even if the client disconnects.
+    let recovery = tokio::spawn(async move {
+        match voters.recover().await {
+            Ok(list) => {
+                admin.record(
+                    &actor,
+                    Action::VotersRecovered,
+                    format!("{} (epoch {})", list.names, list.epoch),
+                );
+                show_voters(State(admin)).await
+            }
+            Err(error) => refusal(StatusCode::CONFLICT, error.to_string()),
+        }
+    });
+    recovery
+        .await
+        .unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
 }
 
 async fn show_without_quorum(State(admin): State<Admin>) -> Response {

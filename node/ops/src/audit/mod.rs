@@ -194,6 +194,8 @@ actions! {
     SamlNamesImported = "SAML2_NAME_IDS_IMPORTED",
     /// An operator made this node ready without its peers.
     NodeStartedAlone = "NODE_STARTED_ALONE",
+    /// An operator replaced the voter list after the loss of its majority. `what` has the new voters.
+    VotersRecovered = "VOTERS_RECOVERED",
     /// An operator temporarily allowed MFA without quorum on this node, or ended that (0 s).
     WithoutQuorumAllowed = "MFA_WITHOUT_QUORUM_ALLOWED",
     /// An operator drained this node.

@@ -177,7 +177,7 @@ impl Factors {
 
     /// Whether anybody's factors can change: `factors.voters` names nodes.
     pub fn can_change(&self) -> bool {
-        self.voters().is_ok()
+        self.tickets.has_voters()
     }
 
     /// What a person has registered; an empty record for somebody without factors.

@@ -162,10 +162,10 @@ impl Factors {
         trial: bool,
     ) -> Result<LeftOut, ChangeRefusal> {
         let (mut changes, mut left_out) = (Vec::new(), LeftOut::default());
-        let voters = self.voters()?;
+        self.require_voters()?;
         let mut unknown: Vec<_> = people.iter().map(|one| place(&one.user)).collect();
         unknown.retain(|place| self.documents.versions().read().latest(place).is_none());
-        self.documents.ask_most(unknown, &voters).await?;
+        self.documents.read_from_quorum(unknown).await?;
         for newcomer in people {
             let (_, stamp) = self.read::<Record>(&place(&newcomer.user))?;
             if stamp.is_some() {
@@ -188,7 +188,7 @@ impl Factors {
         }
         if !trial && !changes.is_empty() {
             let saved = self.documents.change(changes, by).await?;
-            self.documents.are_most(&saved.nodes, &voters)?;
+            self.documents.confirm_write(&saved.nodes).await?;
         }
         Ok(left_out)
     }

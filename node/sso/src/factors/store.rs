@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use castor_documents::{Id, Stamp};
 use castor_factors::totp::STEP_SECONDS;
-use castor_proto::ids::NodeName;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
@@ -52,18 +52,14 @@ impl Factors {
         Ok((document, Some(version.stamp().clone())))
     }
 
-    /// The nodes that decide about changes.
-    ///
-    /// # Errors
-    /// [`ChangeRefusal::Wrong`]: nobody has named them.
-    pub(super) fn voters(&self) -> Result<Vec<NodeName>, ChangeRefusal> {
-        let voters = self.tickets.voters();
-        if voters.is_empty() {
+    /// No record can change without voters.
+    pub(super) fn require_voters(&self) -> Result<(), ChangeRefusal> {
+        if !self.tickets.has_voters() {
             let says = "factors.voters is empty: list the same nodes, usually three, in the file of \
                  every node";
             return Err(ChangeRefusal::Wrong(says.to_owned()));
         }
-        Ok(voters)
+        Ok(())
     }
 
     /// Changes a document, which is `empty` if there is none. One that becomes `None` is deleted.
@@ -98,10 +94,10 @@ impl Factors {
             let text = serde_json::to_string(document);
             text.map_err(|error| ChangeRefusal::Wrong(error.to_string()))
         };
-        let voters = self.voters()?;
+        self.require_voters()?;
         let author = format!("{:032x}", u128::from_be_bytes(self.rng.bytes()));
         for _ in 0..ATTEMPTS {
-            self.documents.ask_most(vec![id.clone()], &voters).await?;
+            self.documents.read_from_quorum(vec![id.clone()]).await?;
             let (document, stamp) = self.read(&id)?;
             let mut document = document.unwrap_or_else(&empty);
             let before = text(&document)?;
@@ -132,7 +128,7 @@ impl Factors {
             };
             match self.documents.change(vec![wanted], by).await {
                 Ok(saved) => {
-                    self.documents.are_most(&saved.nodes, &voters)?;
+                    self.documents.confirm_write(&saved.nodes).await?;
                     return Ok(Ok((done, true)));
                 }
                 Err(ChangeRefusal::Overtaken(_) | ChangeRefusal::Gone) => {}

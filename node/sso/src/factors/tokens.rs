@@ -158,10 +158,10 @@ impl Factors {
         trial: bool,
     ) -> Result<NotTaken, ChangeRefusal> {
         self.all_know_tokens()?;
-        let voters = self.voters()?;
+        self.require_voters()?;
         let mut ids: Vec<Id> = tokens.iter().map(|new| place(&new.serial)).collect();
         ids.retain(|id| self.documents.versions().read().latest(id).is_none());
-        self.documents.ask_most(ids, &voters).await?;
+        self.documents.read_from_quorum(ids).await?;
         let (mut changes, mut not_taken) = (Vec::<Change>::new(), NotTaken::default());
         for new in tokens {
             let id = place(&new.serial);
@@ -203,7 +203,7 @@ impl Factors {
         }
         if !trial && !changes.is_empty() {
             let saved = self.documents.change(changes, by).await?;
-            self.documents.are_most(&saved.nodes, &voters)?;
+            self.documents.confirm_write(&saved.nodes).await?;
         }
         Ok(not_taken)
     }

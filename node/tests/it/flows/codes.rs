@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use castor_cluster::tickets::{Deciders, UsedOnce};
 use castor_proto::ids::NodeName;
+use castor_proto::voters::VoterSet;
 
 use crate::util::{Cluster, Options};
 
@@ -15,7 +16,8 @@ async fn cluster() -> Cluster {
         tune: Some(|config| {
             config.voters = ["n1", "n2", "n3"]
                 .map(|n| NodeName::parse(n).unwrap())
-                .into();
+                .into_iter()
+                .collect();
             config.first_start = false;
             config.step_ms = STEP_MS;
             config.tolerance_ms = 500;
@@ -73,7 +75,7 @@ async fn a_thousand_races_for_a_code_have_one_winner_each() {
 #[tokio::test]
 async fn without_voters_no_code_is_used() {
     let options = Options {
-        tune: Some(|config| config.voters.clear()),
+        tune: Some(|config| config.voters = VoterSet::default()),
         ..Options::default()
     };
     let cluster = Cluster::start(1, options).await;

@@ -58,7 +58,8 @@ async fn a_limit_that_comes_later_counts_the_sessions_that_were_there() {
     assert!(first.sign_in(&node.router, PORTAL).await.ticket().is_some());
     node.share(&[("tickets.max_sessions_per_user", "1")]).await;
     let tuning = Tuning {
-        voters: Vec::new(),
+        expect: 0,
+
         entries_max: 1_000,
         tell_expired: false,
         longest_life_ms: 0,

@@ -19,9 +19,10 @@ use castor_ops::metrics::Metrics;
 use castor_preflight::Checked;
 use castor_proto::ids::{Member, NodeName};
 use castor_proto::message::Phase;
+use castor_proto::voters::{VoterList, VoterRecord};
 use castor_replication::driver::memory::MemoryNet;
 use castor_replication::driver::{self, Handle, NetEvent, Parts, Readiness};
-use castor_replication::engine::{GossipMember, Quorum, Tuning};
+use castor_replication::engine::{GossipMember, Quorum, VoterEvent, VoterInput};
 use castor_saml_idp::Saml;
 use castor_sso::sign_in::Sso;
 use castor_util::clock::Rng;
@@ -100,12 +101,19 @@ impl Node {
     pub(crate) async fn lose_quorum(&self) {
         let voters = ["n1", "gone1", "gone2"].map(|name| NodeName::parse(name).unwrap());
         self.reconfigure(|config| config.factors.voters = voters.to_vec());
-        self.handle.tune(Tuning {
-            voters: voters.to_vec(),
-            entries_max: 1_000,
-            tell_expired: false,
-            longest_life_ms: 0,
-        });
+        let list = VoterList {
+            names: voters.into_iter().collect(),
+            ..VoterList::default()
+        };
+        let input = VoterInput {
+            target: list.names.clone(),
+            record: VoterRecord {
+                list: Some(list),
+                ..VoterRecord::default()
+            },
+            event: VoterEvent::Poll,
+        };
+        self.handle.step_voters(input).await.unwrap();
         let is_lost = || self.handle.reachability().quorum == Quorum::Lost;
         until("the quorum is lost", is_lost).await;
     }

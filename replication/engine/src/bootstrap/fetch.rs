@@ -354,13 +354,16 @@ impl Engine {
         let nobody = !self.is_cut_off() && !unclear && !self.bootstrap.lost;
         let is_late = self.has_waited() && (self.bootstrap.again.is_some() || !self.awaits_dns());
         if is_late || nobody {
-            let blocked = self.start_blocked();
+            let blocked = self.start_blocked(self.now.mono.saturating_sub(self.bootstrap.since));
             let is_news = std::mem::replace(&mut self.bootstrap.blocked, blocked) != blocked;
             if let Some(why) = blocked {
                 if is_news {
                     self.event(Event::StartBlocked(why));
                 }
                 return;
+            }
+            if self.misses_expected_nodes() {
+                self.event(Event::StartsWithoutNodes);
             }
             let holders: Vec<Member> = self
                 .peers

@@ -7,13 +7,18 @@ use crate::{Engine, Reply};
 /// Time to call the seeds after a slow DNS look-up.
 const CALL_TIME: Micros = 2_000 * MS;
 
-/// Why a node does not become ready, however long it waits.
+/// How long empty nodes wait for one that may have the sessions.
+const UNREACHED_WAIT: Micros = 60_000 * MS;
+
+/// Why a node does not become ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StartBlocked {
     /// A peer has refused it, so a cluster exists already.
     Refused,
     /// It has not met a majority of [`Config::expect`](crate::Config::expect).
     NoMajority,
+    /// It knows of nodes that it has not reached, and waits up to a minute for them.
+    UnreachedNodes,
 }
 
 impl StartBlocked {
@@ -22,6 +27,7 @@ impl StartBlocked {
         match self {
             Self::Refused => "refused",
             Self::NoMajority => "no_majority",
+            Self::UnreachedNodes => "unreached_nodes",
         }
     }
 }
@@ -42,7 +48,7 @@ impl Engine {
     }
 
     /// What keeps this node from starting a cluster with the peers that it has met.
-    pub(crate) fn start_blocked(&self) -> Option<StartBlocked> {
+    pub(crate) fn start_blocked(&self, waited: Micros) -> Option<StartBlocked> {
         if self.config.may_start_alone {
             return None;
         }
@@ -51,12 +57,25 @@ impl Engine {
         if self.seeds.refused > 0 && 2 * met <= self.cluster_size().max(met + self.seeds.refused) {
             return Some(StartBlocked::Refused);
         }
-        (2 * met <= self.config.expect).then_some(StartBlocked::NoMajority)
+        if 2 * met <= self.config.expect {
+            return Some(StartBlocked::NoMajority);
+        }
+        (self.misses_expected_nodes() && waited < UNREACHED_WAIT)
+            .then_some(StartBlocked::UnreachedNodes)
+    }
+
+    /// Whether a node that this one has not reached may have the sessions.
+    pub(crate) fn misses_expected_nodes(&self) -> bool {
+        let met = 1 + self.reached().count();
+        !self.config.may_start_alone
+            && self.config.expect > 1
+            && (met < self.config.expect.max(self.cluster_size()) || self.seeds.silent > 0)
     }
 
     /// An operator says that the other nodes are gone.
     pub(crate) fn allow_start_alone(&mut self, command: u64) {
         self.config.may_start_alone = true;
+        self.voters.is_started_alone = true;
         self.recheck_bootstrap();
         self.reply(command, Reply::Done);
     }

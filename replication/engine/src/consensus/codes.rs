@@ -16,7 +16,7 @@ use castor_proto::ticket::{
 };
 
 use crate::consensus::single_use::{Code, Once, SingleUseBody, SingleUseTicket, Value, is_after};
-use crate::{ClaimOutcome, Engine, Reply, Tuning};
+use crate::{ClaimOutcome, Engine, Reply};
 
 /// What stands before the digest in the ticket of a value. That of a code has only the digest.
 const VALUE: &str = "value ";
@@ -24,7 +24,7 @@ const VALUE: &str = "value ";
 /// Who decides about a code or value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Deciders {
-    /// The configured voters.
+    /// The voters.
     Voters,
     /// These processes (rule 42). It is used once among all claims that name the same ones.
     Members(Vec<Member>),
@@ -192,17 +192,6 @@ impl Engine {
         own.filter(|own| own.key == held.key).unwrap_or(held)
     }
 
-    /// Takes changed settings. With another list of voters, others than this node may have decided about the present codes.
-    pub(crate) fn tune(&mut self, tuning: Tuning) {
-        let before = self.config.voters.clone();
-        self.config.tune(tuning);
-        if self.config.voters != before {
-            self.votes.forget(self.latest_step(self.ticket_time()));
-            self.votes.forget_lists();
-            self.note_horizons();
-        }
-    }
-
     /// The dates of this node have been confirmed. An earlier process of it may have voted on codes that users whose clocks are
     /// ahead by a step read until this one began, and its date may have differed.
     pub(crate) fn forget_codes(&mut self) {
@@ -234,7 +223,7 @@ impl Engine {
             .into_iter()
             .filter(|it| !is_after(present, *it))
             .max();
-        let first = match self.dates.are_confirmed() {
+        let first = match self.dates.are_confirmed() && self.is_list_in_force() {
             true => limit.map_or(present, |limit| limit.saturating_add(1)),
             // From the moment when they are.
             false => self.latest_step(self.ticket_time()) + 1,
@@ -254,7 +243,9 @@ impl Engine {
         // A ticket that names this process cannot have a vote of an earlier one.
         let knows_votes = !held.by_voters || (has_date && self.votes.covers(step));
         let is_deleted = matches!(once, Once::Code(_)) && !self.single_use.remembers_codes(step);
-        if !knows_votes || step > latest || is_deleted {
+        let names = held.body.view.iter().map(|member| &member.node);
+        let is_in_force = self.is_list_in_force() && names.eq(self.config.voters.iter());
+        if (held.by_voters && !is_in_force) || !knows_votes || step > latest || is_deleted {
             return Some(Refusal::NotInView);
         }
         // The ticket may have been made when this node had another date.

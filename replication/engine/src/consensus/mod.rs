@@ -8,7 +8,7 @@
 //! **Differences.**
 //! - Ballot 0 belongs to the issuer and needs no first phase, so the usual case takes one round trip.
 //! - Acceptors have no stable storage. A view names incarnations, and a restarted process is a new one without a vote.
-//! - Nobody issues a TOTP code, so its acceptors are the configured voters. A restarted voter recovers as in
+//! - Nobody issues a TOTP code, so its acceptors are the `voters`. A restarted voter recovers as in
 //!   Viewstamped Replication (`vote_recovery`).
 //! - An operator can allow MFA without that quorum. A TOTP code is then used once on each side of a partition (rule 42).
 
@@ -18,3 +18,4 @@ pub(crate) mod proposer;
 pub(crate) mod single_use;
 pub(crate) mod view;
 pub(crate) mod vote_recovery;
+pub(crate) mod voters;

@@ -323,6 +323,12 @@ impl SingleUseTickets {
         voted.filter_map(|single| single.body.as_ref()?.once)
     }
 
+    /// The codes and values for which this node has accepted a claim.
+    pub(crate) fn used(&self) -> impl Iterator<Item = Once> {
+        let used = self.map.values().filter(|single| single.is_used());
+        used.filter_map(|single| single.body.as_ref()?.once)
+    }
+
     /// Whether this node has deleted no vote on a code of this step.
     pub(crate) fn remembers_codes(&self, step: u64) -> bool {
         is_after(step, self.forgotten_step)

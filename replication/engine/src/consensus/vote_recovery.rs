@@ -77,6 +77,18 @@ impl VoteMemory {
         self.reports.clear();
     }
 
+    /// Other voters have reported all that was used after this step.
+    pub(crate) fn lower_horizon(&mut self, horizon: u64) {
+        if horizon < self.horizon {
+            self.recovered = self.recovered.max(self.horizon);
+            self.horizon = horizon;
+        }
+    }
+
+    pub(crate) fn marked(&self) -> impl Iterator<Item = Once> {
+        self.marks.keys().map(|(_, once)| *once)
+    }
+
     /// The list of voters has changed.
     pub(crate) fn forget_lists(&mut self) {
         self.same_list_after.clear();
@@ -96,9 +108,27 @@ impl VoteMemory {
     }
 }
 
+/// Keeps the latest entries that fit into a report. Returns the latest step that is incomplete.
+pub(crate) fn limit_report(voted: &mut Vec<Once>, step_ms: u64) -> u64 {
+    let step_of = |once: &Once| once.span(step_ms).0 / step_ms;
+    voted.sort_unstable_by_key(|once| (std::cmp::Reverse(step_of(once)), *once));
+    let left_out = voted.get(REPORT_MAX).map_or(0, step_of);
+    voted.truncate(REPORT_MAX);
+    left_out
+}
+
 impl Engine {
-    /// This node votes on later steps than this. It cannot tell before its dates are confirmed.
+    /// This node votes on later steps than this.
     pub(crate) fn horizon(&self) -> u64 {
+        if self.is_list_in_force() {
+            self.known_horizon()
+        } else {
+            u64::MAX
+        }
+    }
+
+    /// This node knows its votes on later steps than this. It cannot tell before its dates are confirmed.
+    pub(crate) fn known_horizon(&self) -> u64 {
         match self.dates.are_confirmed() {
             true => self.votes.horizon,
             false => u64::MAX,
@@ -107,7 +137,7 @@ impl Engine {
 
     /// A peer's horizon is at least the moment when it took its list.
     pub(crate) fn note_horizons(&mut self) {
-        let own = self.config.voters_digest();
+        let own = self.config.voters.digest();
         let known = &mut self.votes.same_list_after;
         known.retain(|node, _| self.config.voters.contains(node));
         for (node, notice) in &self.notices {
@@ -122,7 +152,7 @@ impl Engine {
 
     pub(crate) fn quorum(&self) -> Quorum {
         let (own, step) = (
-            self.config.voters_digest(),
+            self.config.voters.digest(),
             self.date() / self.config.step_ms,
         );
         let votes = |peer: &&Peer| {
@@ -134,6 +164,10 @@ impl Engine {
         match voting + usize::from(self.votes_in_ms() == Some(0)) {
             _ if self.config.voters.is_empty() => Quorum::NoVoters,
             voting if 2 * voting > self.config.voters.len() => Quorum::Present,
+            // Notices lag behind a change. A false loss would let rule 42 accept a code again.
+            _ if self.are_voters_changing() && self.reachability.quorum == Quorum::Present => {
+                Quorum::Present
+            }
             _ => Quorum::Lost,
         }
     }
@@ -163,16 +197,15 @@ impl Engine {
         if !is_settled || horizon == u64::MAX || !self.config.is_voter(&self.config.me.node) {
             return None;
         }
-        let step_ms = self.config.step_ms;
-        let step_of = |once: &Once| once.span(step_ms).0 / step_ms;
-        let marked = self.votes.marks.keys().map(|(_, once)| *once);
-        let mut voted: Vec<Once> = self.single_use.voted_on().chain(marked).collect();
-        voted.sort_unstable_by_key(|once| (std::cmp::Reverse(step_of(once)), *once));
-        let left_out = voted.get(REPORT_MAX).map_or(0, step_of);
-        voted.truncate(REPORT_MAX);
+        let mut voted: Vec<Once> = self
+            .single_use
+            .voted_on()
+            .chain(self.votes.marked())
+            .collect();
+        let left_out = limit_report(&mut voted, self.config.step_ms);
         Some(VoteReport {
             to: peer.member.clone(),
-            voters: self.config.voters_digest(),
+            voters: self.config.voters.digest(),
             horizon: horizon.max(left_out),
             deleted: self.single_use.deleted_votes(),
             voted,
@@ -180,7 +213,7 @@ impl Engine {
     }
 
     pub(crate) fn on_vote_report(&mut self, from: NodeName, report: VoteReport) {
-        let is_own = report.to == self.config.me && report.voters == self.config.voters_digest();
+        let is_own = report.to == self.config.me && report.voters == self.config.voters.digest();
         if !is_own || !self.config.is_voter(&from) || !self.dates.are_confirmed() {
             return;
         }
@@ -196,11 +229,8 @@ impl Engine {
         let needed = self.config.voters.len().div_ceil(2);
         let mut horizons: Vec<u64> = self.votes.reports.values().map(|it| it.horizon).collect();
         horizons.sort_unstable();
-        if let Some(horizon) = horizons.get(needed - 1)
-            && *horizon < self.votes.horizon
-        {
-            self.votes.recovered = self.votes.recovered.max(self.votes.horizon);
-            self.votes.horizon = *horizon;
+        if let Some(horizon) = horizons.get(needed - 1) {
+            self.votes.lower_horizon(*horizon);
         }
     }
 

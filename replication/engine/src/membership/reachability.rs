@@ -69,6 +69,8 @@ pub struct Reachability {
     pub quorum: Quorum,
     /// A view of the first ready nodes by name. All nodes on one side of a partition have the same (rule 42).
     pub live: Vec<Member>,
+    /// The voter list.
+    pub voters: crate::VoterStatus,
 }
 
 /// What is known about the configured seeds.
@@ -117,7 +119,7 @@ impl Engine {
             peers: self.peers.iter().count(),
             reached: self.reached().filter(|_| self.in_service()).count(),
             bytes_max: self.config.bytes_max,
-            voters: self.config.voters_digest(),
+            voters: self.config.voters.digest(),
             horizon: self.horizon(),
         };
         if self.notice.replace(notice) != Some(notice) {
@@ -182,6 +184,7 @@ impl Engine {
             connectivity,
             primary: is_preferred_side && !self.is_outranked(),
             quorum: self.quorum(),
+            voters: self.voter_status(),
             live,
         };
         if now != self.reachability {

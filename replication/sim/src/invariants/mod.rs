@@ -10,6 +10,7 @@ mod lag;
 mod last_resort;
 mod no_resurrection;
 mod nothing_lost;
+mod one_voter_list;
 mod places;
 mod refresh_tokens;
 mod single_use;
@@ -58,7 +59,7 @@ pub trait Invariant {
 }
 
 /// The names of all invariants.
-pub const NAMES: [&str; 13] = [
+pub const NAMES: [&str; 14] = [
     "single_use",
     "code_once",
     "no_resurrection",
@@ -72,6 +73,7 @@ pub const NAMES: [&str; 13] = [
     "refresh_tokens",
     "unknown",
     "last_resort",
+    "one_voter_list",
 ];
 
 /// All invariants, for one run.
@@ -90,5 +92,6 @@ pub fn all(plan: &Plan) -> Vec<Box<dyn Invariant>> {
         Box::new(refresh_tokens::RefreshTokens),
         Box::new(unknown::Unknown),
         Box::new(last_resort::LastResort),
+        Box::new(one_voter_list::OneVoterList::default()),
     ]
 }

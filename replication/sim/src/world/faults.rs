@@ -51,7 +51,14 @@ impl World {
         (self.tune)(&mut config);
         config.wire = self.wire[i];
         config.zone.clone_from(&self.zones[i]);
-        config.voters.clone_from(&self.voters[i]);
+        let stored = self.voter_disks[i]
+            .as_ref()
+            .and_then(|record| record.list.clone());
+        config.voters = stored.map_or_else(
+            || self.voters[i].iter().cloned().collect(),
+            |list| list.names,
+        );
+        config.has_fixed_voters = self.voter_disks[i].is_none();
         config.step_ms = self.step_ms;
         if self.expects_all {
             config.expect = self.nodes.len();
@@ -75,13 +82,16 @@ impl World {
         );
         let mut node = Node::new(engine, store, stats, self.lives);
         node.started = self.now;
-        node.voters.clone_from(&self.voters[i]);
+
         node.wire = self.wire[i];
         self.known.insert(node.member.clone(), node.life);
         self.nodes[i] = Some(node);
         self.frozen.remove(&i);
         self.input(i, Input::Tick);
         self.fetch_vote_reports_later(i, self.lives);
+        if self.voter_disks[i].is_some() {
+            self.schedule_voters(i, 0, super::voters::VoterHappening::Poll);
+        }
         if self.silent_seeds_refuse {
             self.count_seeds(i);
         }

@@ -11,6 +11,7 @@ mod node;
 mod notices;
 mod query;
 mod story;
+mod voters;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -22,6 +23,7 @@ use castor_proto::ids::{Member, NodeName, ZoneName};
 use castor_proto::limits::VIEW_MAX;
 use castor_proto::message::PeerMessage;
 use castor_proto::version::{self, WireVersion};
+use castor_proto::voters::VoterRecord;
 
 use crate::random::Random;
 
@@ -73,6 +75,12 @@ enum Happening {
     Notices { at: usize },
     /// A node asks for the vote reports that it wants.
     VoteReports { at: usize, life: Life },
+    /// A step of voter reconfiguration.
+    Voters {
+        at: usize,
+        life: Life,
+        what: voters::VoterHappening,
+    },
     /// A request to a process that was stopped.
     Ask {
         node: usize,
@@ -164,8 +172,12 @@ pub struct World {
     pub wire: Vec<WireVersion>,
     /// The zone of each node from its next start on.
     pub zones: Vec<Option<ZoneName>>,
-    /// Who decides about one-time codes, as each node's configuration says from its next start on.
+    /// Each node's `factors.voters`.
     pub voters: Vec<Vec<NodeName>>,
+    /// Each node's stored record. A node without one votes with the list that it had at its start, as release 0.2 does.
+    pub voter_disks: Vec<Option<VoterRecord>>,
+    /// The longest round of voter reconfiguration, microseconds.
+    pub voter_round_max: u64,
     /// Length of a step of one-time codes, milliseconds.
     pub step_ms: u64,
     /// Whether nodes expect the whole cluster from their next start on.
@@ -243,6 +255,8 @@ impl World {
             wire: vec![version::CURRENT; size],
             zones: vec![None; size],
             voters: vec![(0..size.min(VIEW_MAX)).map(Self::name).collect(); size],
+            voter_disks: vec![None; size],
+            voter_round_max: 10 * MS,
             step_ms: 30_000,
             expects_all: false,
             silent_seeds_refuse: false,
@@ -438,6 +452,7 @@ impl World {
             Happening::Link { at, .. }
             | Happening::Gossip { at, .. }
             | Happening::Notices { at }
+            | Happening::Voters { at, .. }
             | Happening::VoteReports { at, .. }
             | Happening::Clocks { at } => *at,
         };
@@ -472,6 +487,9 @@ impl World {
             } if self.lives_at(at, life) => self.change_link(at, to, change),
             Happening::Gossip { at, alone } if self.nodes[at].is_some() => self.gossip(at, alone),
             Happening::Clocks { at } => self.gossip_clocks(at),
+            Happening::Voters { at, life, what } if self.lives_at(at, life) => {
+                self.on_voter_happening(at, what)
+            }
             Happening::Notices { at } => self.gossip_notices(at),
             Happening::VoteReports { at, life } if self.lives_at(at, life) => {
                 self.fetch_vote_reports(at, life);

@@ -35,8 +35,8 @@ pub struct Node {
     pub handled: u64,
     /// The number of its latest question for digests to each peer.
     pub questions: BTreeMap<Member, u64>,
-    /// Who decides about one-time codes, as its configuration says.
-    pub voters: Vec<NodeName>,
+    /// The number of its running round of voter reconfiguration, and the replies so far.
+    pub(super) voter_round: Option<(u64, castor_engine::VoterReplies)>,
     /// The newest wire version that it speaks.
     pub wire: WireVersion,
     /// What it tells the others about its time.
@@ -67,7 +67,7 @@ impl Node {
             made: Vec::new(),
             handled: 0,
             questions: BTreeMap::new(),
-            voters: Vec::new(),
+            voter_round: None,
             wire: version::CURRENT,
             clock: None,
             notice: None,

@@ -10,7 +10,7 @@ use super::{Happening, MS, World};
 const DELAY: u64 = 300 * MS;
 
 /// The number of commands whose answers no client reads.
-const OWN_COMMAND: u64 = u64::MAX;
+pub(super) const OWN_COMMAND: u64 = u64::MAX;
 
 impl World {
     /// A node has a new notice.

@@ -1,6 +1,6 @@
 //! A one-time code is used once in the whole cluster (rule 23).
 
-use castor_engine::{ClaimOutcome, Code, Command, Event, Input, Tuning};
+use castor_engine::{ClaimOutcome, Code, Command, Event};
 use castor_sim::world::{MS, World, is_valid};
 
 /// Longer than a node that has started takes to vote on the code before the present one.
@@ -85,36 +85,6 @@ fn what_one_voter_calls_ended_the_others_decide() {
         let outcome = world.use_code(node, code, 2);
         assert!(is_valid(&outcome), "node {node}: {outcome:?}");
     }
-}
-
-/// Two of three voters are gone for good, and the last one gets another list while it runs.
-#[test]
-fn the_last_voter_goes_on_alone_and_no_code_works_twice() {
-    let mut world = voting(3, 1);
-    let session = world.sign_in(0);
-    let code = present(&world, 0, 1);
-    // Nodes 1 and 2 decide, and node 0 does not hear of it.
-    world.cut(0, 1);
-    world.cut(0, 2);
-    assert!(is_valid(&world.use_code(1, code, 1)));
-    world.crash(1);
-    world.crash(2);
-    let tuning = Tuning {
-        voters: vec![World::name(0)],
-        entries_max: 1_000,
-        tell_expired: false,
-        longest_life_ms: 0,
-    };
-    world.input(0, Input::Tuning(tuning));
-    let end = world.now + SILENCE;
-    while world.now < end {
-        assert!(!is_valid(&world.use_code(0, code, 2)));
-        world.run_for(5_000 * MS);
-    }
-    let next = present(&world, 0, 1);
-    assert!(is_valid(&world.use_code(0, next, 2)));
-    assert!(!is_valid(&world.use_code(0, next, 3)));
-    assert!(world.node(0).store.find(&session).is_some());
 }
 
 #[test]

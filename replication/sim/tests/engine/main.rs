@@ -29,4 +29,5 @@ mod upgrade;
 mod values;
 mod violations;
 mod vote_recovery;
+mod voters;
 mod zones;

@@ -127,6 +127,26 @@ fn a_node_that_expects_a_cluster_waits_for_a_majority() {
 }
 
 #[test]
+fn empty_nodes_wait_a_minute_for_the_node_with_the_sessions() {
+    for returns in [true, false] {
+        let mut world = World::with(3, 1, |config| config.expect = 3);
+        let session = world.sign_in(0);
+        (1..3).for_each(|i| world.crash(i));
+        for i in 1..3 {
+            world.cut(0, i);
+            world.start(i);
+        }
+        world.run_for(55_000 * MS);
+        assert_eq!(blocked(&world, 1), Some(StartBlocked::UnreachedNodes));
+        if returns {
+            world.heal();
+        }
+        world.until_within(8_000 * MS, "it is ready", |w| w.is_ready(1));
+        assert_eq!(world.node(1).store.has_body(&session), returns);
+    }
+}
+
+#[test]
 fn a_node_that_expects_a_cluster_syncs_from_a_single_survivor() {
     let mut world = World::with(5, 1, |config| config.expect = 5);
     let session = world.sign_in(0);

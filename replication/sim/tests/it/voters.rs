@@ -1,172 +1,224 @@
-//! A model of who may vote on a one-time code while nodes restart and their list changes (rule 23).
+//! A model of who may vote on a one-time code while nodes restart, lose a disk and change their list (rules 23, 43 and 44).
 //!
-//! It has one code and two attempts. A vote is a plain grant, because ballots are the same as for tickets. A vote that was
-//! given stays given, as its message may arrive late. Without any one of its conditions, the rule must allow two winners.
+//! It has one code and two attempts. A vote is a plain grant, and the successor of a list is simply given, because both are
+//! ordinary Paxos. A vote stays given, as its message may arrive late. Without any one condition, there must be two winners.
 
 use stateright::{Checker, Model, Property};
 
-const NODES: usize = 4;
-/// How often the list may change, and each node start again.
-const CHANGES: usize = 2;
-const RESTARTS: u8 = 2;
+const NODES: usize = 3;
+const EPOCHS: usize = 3;
 const ONE_WINNER: &str = "one winner";
 
-/// Nodes, one bit for each.
+/// A set of nodes, one bit for each.
 type Nodes = u8;
 
-/// The conditions of the rule.
-#[derive(Clone, Copy, Debug)]
-struct Rule {
-    /// Who has started since the code could first be used does not vote on it.
-    late_are_silent: bool,
-    /// A node votes only if it has the same list as the node that asks.
-    same_list: bool,
-    /// A change adds or removes one name.
-    one_name: bool,
-    /// Most voters have a list before the next one is made.
-    one_by_one: bool,
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Condition {
+    /// A process that started after the code became usable does not vote on it.
+    RestartIsSilent,
+    /// The same for one that adopts a list without a handover.
+    AdoptionIsSilent,
+    /// A voter that has accepted a successor does not vote.
+    AcceptorStops,
+    /// It still does not after a restart.
+    StopIsStored,
+    /// A list takes effect only after a majority of its predecessor has stopped.
+    MajorityStops,
+    /// The new voters refuse what that majority may have accepted.
+    CodesAreHandedOver,
+    /// A voter with an empty disk first hears from a member of every majority.
+    EmptyDiskAsks,
 }
 
-const RULE: Rule = Rule {
-    late_are_silent: true,
-    same_list: true,
-    one_name: true,
-    one_by_one: true,
-};
+/// The rules, with at most one condition left out.
+struct Without(Option<Condition>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
+struct Node {
+    epoch: usize,
+    is_stopped: bool,
+    has_lost_disk: bool,
+    /// It has voted in this epoch, or cannot rule out that the code is used.
+    refuses: bool,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
-struct Node {
-    /// The number of its list.
-    list: usize,
-    restarts: u8,
-    /// Whether it has started since the code could first be used.
-    late: bool,
-    /// Under which lists it remembers to have voted, one bit for each.
-    voted: u8,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct State {
-    /// Whether the code can be used.
-    usable: bool,
-    lists: Vec<Nodes>,
+    is_usable: bool,
+    /// Each list in effect so far, and whether its handover excludes the code.
+    lists: Vec<(Nodes, bool)>,
     nodes: [Node; NODES],
-    /// For each list, who has voted for which attempt.
-    votes: [[Nodes; 2]; CHANGES + 1],
+    /// The processes that have run since the latest list was chosen.
+    witnesses: Nodes,
+    /// For each epoch, who has voted for which attempt.
+    votes: [[Nodes; 2]; EPOCHS],
+    is_a_disk_lost: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 enum Action {
     Begin,
-    Change(Nodes),
+    Stop(usize),
+    Choose(Nodes),
+    Adopt(usize),
     Restart(usize),
-    Vote(usize, usize, usize),
+    /// The node then gets the list of this epoch from a peer.
+    LoseDisk(usize, usize),
+    RecoverHistory(usize),
+    Vote(usize, usize),
 }
 
-fn is_most(some: Nodes, all: Nodes) -> bool {
+fn is_majority(some: Nodes, all: Nodes) -> bool {
     2 * (some & all).count_ones() > all.count_ones()
 }
 
 impl State {
     fn has_won(&self, attempt: usize) -> bool {
-        let mut lists = self.lists.iter().zip(&self.votes);
-        lists.any(|(all, votes)| is_most(votes[attempt], *all))
+        self.lists
+            .iter()
+            .zip(&self.votes)
+            .any(|((all, _), votes)| is_majority(votes[attempt], *all))
     }
 
-    /// Who has the latest list.
-    fn up_to_date(&self) -> Nodes {
-        let has = |at: &usize| self.nodes[*at].list + 1 == self.lists.len();
-        (0..NODES).filter(has).map(|at| 1 << at).sum()
+    /// The voters of an epoch that are in it with a complete record, and meet a condition.
+    fn select(&self, epoch: usize, condition: impl Fn(Node) -> bool) -> Nodes {
+        let matches = |node: Node| node.epoch == epoch && !node.has_lost_disk && condition(node);
+        (0..NODES)
+            .filter(|at| matches(self.nodes[*at]))
+            .map(|at| 1 << at)
+            .sum::<Nodes>()
+            & self.lists[epoch].0
     }
 }
 
-impl Model for Rule {
+impl Without {
+    fn has(&self, condition: Condition) -> bool {
+        self.0 != Some(condition)
+    }
+
+    fn restart(&self, state: &mut State, at: usize) {
+        state.nodes[at].refuses = state.is_usable && self.has(Condition::RestartIsSilent);
+        state.nodes[at].is_stopped &= self.has(Condition::StopIsStored);
+        state.witnesses &= !(1 << at);
+    }
+}
+
+impl Model for Without {
     type State = State;
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        vec![State {
-            usable: false,
-            lists: vec![0b0111],
-            nodes: Default::default(),
-            votes: Default::default(),
-        }]
+        [0b001, 0b111]
+            .map(|list| State {
+                lists: vec![(list, false)],
+                ..State::default()
+            })
+            .into()
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        if !state.usable {
-            actions.push(Action::Begin);
-        }
-        let last = state.lists[state.lists.len() - 1];
-        let may_change = !self.one_by_one || is_most(state.up_to_date(), last);
-        if state.lists.len() <= CHANGES && may_change {
-            let follows = |next: &Nodes| !self.one_name || (next ^ last).count_ones() == 1;
-            actions.extend((1..1 << NODES).filter(follows).map(Action::Change));
+        actions.push(Action::Begin);
+        let last = state.lists.len() - 1;
+        let has_stopped = is_majority(
+            state.select(last, |node| node.is_stopped),
+            state.lists[last].0,
+        );
+        if last + 1 < EPOCHS && (has_stopped || !self.has(Condition::MajorityStops)) {
+            actions.extend([0b001, 0b010, 0b111].map(Action::Choose));
         }
         for (at, node) in state.nodes.iter().enumerate() {
-            if node.restarts < RESTARTS {
-                actions.push(Action::Restart(at));
+            actions.push(Action::Restart(at));
+            actions.extend((node.epoch < last).then_some(Action::Adopt(at)));
+            if !state.is_a_disk_lost && !state.is_usable {
+                actions.extend((0..=last).map(|epoch| Action::LoseDisk(at, epoch)));
             }
-            for (list, names) in state.lists.iter().enumerate() {
-                let may_vote = state.usable
-                    && names >> at & 1 == 1
-                    && node.voted >> list & 1 == 0
-                    && !(self.late_are_silent && node.late)
-                    && (!self.same_list || node.list == list);
-                if may_vote {
-                    actions.extend([0, 1].map(|attempt| Action::Vote(at, list, attempt)));
+            let voting = state.select(node.epoch, |node| {
+                !node.is_stopped || !self.has(Condition::AcceptorStops)
+            });
+            let has_overlap = 2 * voting.count_ones() >= state.lists[node.epoch].0.count_ones();
+            if node.has_lost_disk && (has_overlap || !self.has(Condition::EmptyDiskAsks)) {
+                actions.push(Action::RecoverHistory(at));
+            }
+            if voting >> at & 1 == 1 {
+                actions.push(Action::Stop(at));
+                if state.is_usable && !node.refuses {
+                    actions.extend([0, 1].map(|attempt| Action::Vote(at, attempt)));
                 }
             }
         }
     }
 
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
-        let mut next = state.clone();
+        let (mut next, last) = (state.clone(), state.lists.len() - 1);
         match action {
-            Action::Begin => next.usable = true,
-            Action::Change(list) => next.lists.push(list),
-            Action::Restart(at) => {
+            Action::Begin => next.is_usable = true,
+            Action::Stop(at) => next.nodes[at].is_stopped = true,
+            Action::Choose(list) => {
+                let may_be_used = state.select(last, |node| node.is_stopped && node.refuses) != 0;
+                next.lists
+                    .push((list, may_be_used && self.has(Condition::CodesAreHandedOver)));
+                next.witnesses = list;
+            }
+            Action::Adopt(at) => {
+                let is_witness = state.witnesses >> at & 1 == 1;
                 next.nodes[at] = Node {
-                    list: next.lists.len() - 1,
-                    restarts: next.nodes[at].restarts + 1,
-                    late: next.usable,
-                    voted: 0,
+                    epoch: last,
+                    is_stopped: false,
+                    has_lost_disk: state.nodes[at].has_lost_disk && !is_witness,
+                    refuses: if is_witness {
+                        state.lists[last].1
+                    } else {
+                        state.is_usable && self.has(Condition::AdoptionIsSilent)
+                    },
                 };
             }
-            Action::Vote(at, list, attempt) => {
-                next.nodes[at].voted |= 1 << list;
-                next.votes[list][attempt] |= 1 << at;
+            Action::Restart(at) => self.restart(&mut next, at),
+            Action::LoseDisk(at, epoch) => {
+                next.nodes[at] = Node {
+                    epoch,
+                    has_lost_disk: true,
+                    ..Node::default()
+                };
+                next.is_a_disk_lost = true;
+                self.restart(&mut next, at);
+            }
+            Action::RecoverHistory(at) => next.nodes[at].has_lost_disk = false,
+            Action::Vote(at, attempt) => {
+                next.nodes[at].refuses = true;
+                next.votes[state.nodes[at].epoch][attempt] |= 1 << at;
             }
         }
         Some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        let holds = |_: &Self, state: &State| !(state.has_won(0) && state.has_won(1));
-        vec![Property::always(ONE_WINNER, holds)]
+        vec![Property::always(ONE_WINNER, |_: &Self, state: &State| {
+            !(state.has_won(0) && state.has_won(1))
+        })]
     }
 }
 
-/// How both attempts can win.
-fn two_winners(rule: Rule) -> Option<Vec<Action>> {
-    let checker = rule.checker().threads(2).spawn_bfs().join();
-    let found = checker.discovery(ONE_WINNER)?;
-    Some(found.into_actions())
+fn find_two_winners(left_out: Option<Condition>) -> Option<Vec<Action>> {
+    let checker = Without(left_out).checker().threads(2).spawn_bfs().join();
+    Some(checker.discovery(ONE_WINNER)?.into_actions())
 }
 
 #[test]
 fn a_code_has_one_winner_whoever_restarts_and_however_the_list_changes() {
-    assert_eq!(two_winners(RULE), None);
+    assert_eq!(find_two_winners(None), None);
 }
 
 #[test]
 fn each_condition_on_voters_is_needed() {
-    let mut without = [RULE; 4];
-    without[0].late_are_silent = false;
-    without[1].same_list = false;
-    without[2].one_name = false;
-    without[3].one_by_one = false;
-    for rule in without {
-        assert!(two_winners(rule).is_some(), "{rule:?}");
+    for condition in [
+        Condition::RestartIsSilent,
+        Condition::AdoptionIsSilent,
+        Condition::AcceptorStops,
+        Condition::StopIsStored,
+        Condition::MajorityStops,
+        Condition::CodesAreHandedOver,
+        Condition::EmptyDiskAsks,
+    ] {
+        assert!(find_two_winners(Some(condition)).is_some(), "{condition:?}");
     }
 }

@@ -243,6 +243,7 @@ fn nodes_that_lack_documents_or_use_files_instead_are_named() {
 
 #[test]
 fn one_time_codes_need_most_of_the_voters() {
+    let voters = crate::doctor::voters::check_quorum;
     let among = |names: &[&str]| {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
         voters(&with(|picture| picture.voters = Some(Vec::clone(&names))))
@@ -260,7 +261,7 @@ fn one_time_codes_need_most_of_the_voters() {
         panic!("nothing was found");
     };
     assert!(
-        findings[0].remedy.contains("`factors.voters = [\"cas1\"]`"),
+        findings[0].remedy.contains("castor voters recover"),
         "{findings:?}"
     );
     let started = |nodes: &[(&str, u64)]| {

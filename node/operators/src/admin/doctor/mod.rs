@@ -492,10 +492,10 @@ impl Admin {
             .collect();
         let picture = tokio::task::spawn_blocking(move || doctor.picture(answered)).await;
         let picture = picture.map_err(|error| Hindrance::Failed(error.to_string()))?;
-        let voters = self.config.load().voters();
+
         Ok(Some(Picture {
             silent,
-            voters: are_needed.then(|| voters.iter().map(ToString::to_string).collect()),
+            voters: are_needed.then(|| self.list_voters()),
             status: self.health.status().await,
             sign_ins: sign_ins(self).await,
             behind: self.behind(),

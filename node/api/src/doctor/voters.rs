@@ -1,0 +1,103 @@
+//! Checks the MFA voters.
+
+use super::nodes::running;
+use super::{Outcome, Picture};
+
+/// A voter that waits for more seconds than this has not just started.
+const STARTING: u64 = 70;
+
+/// Whether the list in force is the target of all nodes.
+pub(super) fn check_target(picture: &Picture) -> Outcome {
+    let Some(voters) = &picture.status.voters else {
+        return Outcome::Untested("the node does not report it".to_owned());
+    };
+    let blocked = voters
+        .blocked
+        .as_ref()
+        .filter(|blocked| blocked.reason != "no_quorum");
+    if voters.epoch.is_none() || (blocked.is_none() && !voters.differs_from_target()) {
+        return Outcome::Good;
+    }
+    let says = format!(
+        "The voters in force are {}, which is not `factors.voters` on every node. After a rollback to a release before 0.3, \
+         each node would vote by its own file, and could accept a code twice. {}",
+        voters.names.join(", "),
+        blocked.map_or("A change is pending.", |blocked| &blocked.detail),
+    );
+    Outcome::bad(
+        "voters-differ",
+        says,
+        blocked.map_or("See `castor voters list`.", |blocked| &blocked.remedy),
+    )
+}
+
+/// Whether a majority of the voters can decide about one-time codes.
+pub(super) fn check_quorum(picture: &Picture) -> Outcome {
+    let Some(voters) = &picture.voters else {
+        return Outcome::Untested("no user needs them".to_owned());
+    };
+    if voters.is_empty() {
+        return Outcome::bad(
+            "no-voters",
+            "Every one-time code is refused, because `factors.voters` is empty.".to_owned(),
+            "List the same three nodes there on every node.",
+        );
+    }
+    let running = running(picture);
+    let (present, missing): (Vec<_>, Vec<_>) = voters
+        .iter()
+        .map(String::as_str)
+        .partition(|node| running.contains(node));
+    let status = picture.status.voters.as_ref();
+    let blocked = status.and_then(|status| {
+        status
+            .blocked
+            .as_ref()
+            .filter(|blocked| status.epoch.is_none() || blocked.reason == "no_quorum")
+    });
+    let (cause, remedy) = match blocked {
+        Some(blocked) => (blocked.detail.clone(), blocked.remedy.as_str()),
+        None if present.len() > missing.len() => {
+            return check_silence(picture, voters.len(), &present);
+        }
+        None => (
+            format!("Unreachable voters: {}.", missing.join(", ")),
+            "Start or reconnect them. If they are permanently off, run `castor voters recover`.",
+        ),
+    };
+    Outcome::bad(
+        "too-few-voters",
+        format!(
+            "There is no MFA quorum, so TOTP codes and passkeys are refused, unless an operator has allowed them. {cause}"
+        ),
+        format!(
+            "{remedy} Meanwhile, `castor factors without-quorum --for 4h` lets this node accept codes."
+        ),
+    )
+}
+
+/// Whether enough of the voters that run vote already.
+fn check_silence(picture: &Picture, voters: usize, present: &[&str]) -> Outcome {
+    let silent = present.iter().map(|node| picture.silent.get(*node));
+    let mut waits: Vec<u64> = silent.map(|wait| wait.copied().unwrap_or(0)).collect();
+    waits.sort_unstable();
+    match waits.get(voters / 2) {
+        None | Some(0) => Outcome::Good,
+        Some(seconds) if *seconds > STARTING => Outcome::bad(
+            "silent-voters",
+            format!(
+                "One-time codes cannot be checked for another {seconds} s, because the clocks of most hosts were ahead and have been set back."
+            ),
+            "Restart the nodes in `factors.voters`, one after the other, with a minute between.",
+        ),
+        Some(seconds) => Outcome::bad(
+            "silent-voters",
+            format!(
+                "One-time codes cannot be checked for another {seconds} s, because most of \
+                 `factors.voters` have just started or loaded a new list of voters, or their \
+                 clocks differ."
+            ),
+            "Wait. A voter recovers faster if all other voters are running.",
+        ),
+    }
+}

@@ -1,0 +1,79 @@
+//! Keeps a drained node running while the cluster still needs its vote or its sessions (`cluster.handover_timeout`).
+//!
+//! An orchestrator stops several nodes at once, and none of them knows whether it will return. They exit in the order of their
+//! names, because a `StatefulSet` keeps its first pods. The later ones stay until those are back, or the voters have changed.
+
+use std::time::Duration;
+
+use castor_proto::ids::NodeName;
+use castor_proto::message::Phase;
+use castor_replication::driver::Handle;
+use castor_replication::engine::Status;
+use castor_util::clock::timer_now;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// If no node starts or serves for this long, the whole cluster is being removed.
+const DESERTED_MAX: Duration = Duration::from_secs(30);
+
+/// Returns when this node can exit, or after `limit`.
+pub async fn wait(handle: &Handle, limit: Duration) {
+    let (began, mut successor_seen) = (timer_now(), timer_now());
+    let mut is_logged = false;
+    while let Ok(status) = handle.status().await
+        && !limit.is_zero()
+        && is_needed(&status)
+    {
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::info!(
+                ?limit,
+                "waiting until other nodes have taken over this node's sessions and vote"
+            );
+        }
+        if status
+            .peers
+            .iter()
+            .any(|peer| peer.reached && peer.phase != Some(Phase::Draining))
+        {
+            successor_seen = timer_now();
+        }
+        if began.elapsed() > limit || successor_seen.elapsed() > DESERTED_MAX {
+            // Log reference: cluster/handover | Too many nodes were stopped at once, or the others do not start | None if the
+            // cluster is being removed. Otherwise run `castor status` on a remaining node
+            tracing::warn!("stopping although no other node has taken over");
+            return;
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+fn is_needed(status: &Status) -> bool {
+    let me = &status.me.node;
+    let outlasts_me = |name: &NodeName| {
+        let peer = status
+            .peers
+            .iter()
+            .find(|peer| peer.node == *name && peer.reached);
+        match peer.and_then(|peer| peer.phase) {
+            Some(Phase::Ready) => true,
+            Some(Phase::Draining) => (name.as_str().len(), name) > (me.as_str().len(), me),
+            _ => false,
+        }
+    };
+    let has_last_copy =
+        !status.peers.is_empty() && !status.peers.iter().any(|peer| outlasts_me(&peer.node));
+    let voters = &status.reachability.voters;
+    let is_needed_voter = voters
+        .list
+        .as_ref()
+        .filter(|list| list.names.contains(me))
+        .is_some_and(|list| {
+            // A sole voter can hand over only to new voters, so a restart need not wait.
+            let has_successors = list.names.len() > 1
+                || status
+                    .peers
+                    .iter()
+                    .any(|peer| peer.reached && voters.target.contains(&peer.node));
+            voters.is_changing || (has_successors && !list.names.has_majority(outlasts_me))
+        });
+    status.bootstrap.done && (has_last_copy || is_needed_voter)
+}

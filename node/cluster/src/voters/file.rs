@@ -1,0 +1,131 @@
+//! The file `voters` in the state folder: a line with the format and the node's name, and then the encoded [`VoterRecord`].
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use castor_proto::codec;
+use castor_proto::ids::NodeName;
+use castor_proto::voters::{VoterHistory, VoterRecord, VoterSet};
+use castor_util::files;
+
+const FORMAT: &str = "castor-voters-v1 ";
+const BYTES_MAX: u64 = 8 << 10;
+
+/// The file exists, and this release cannot read it.
+#[derive(Debug, thiserror::Error)]
+#[error("{} cannot be read: {reason}. Restore access to it, or make it empty so that this node copies the voter list from its peers", path.display())]
+pub struct UnreadableVoterFile {
+    path: PathBuf,
+    reason: String,
+}
+
+/// A node's record and its file.
+#[derive(Clone, Debug)]
+pub struct VoterFile {
+    path: PathBuf,
+    header: String,
+    pub(super) record: VoterRecord,
+    /// Whether the disk has `record`.
+    pub(super) is_stored: bool,
+}
+
+impl VoterFile {
+    /// Reads the record, or creates it. Call this before the documents are opened: documents without a record show an upgrade.
+    ///
+    /// # Errors
+    /// [`UnreadableVoterFile`]
+    pub fn open(folder: &Path, node: &NodeName) -> Result<Self, UnreadableVoterFile> {
+        let path = folder.join("voters");
+        let unreadable = |reason: String| UnreadableVoterFile {
+            path: path.clone(),
+            reason,
+        };
+        let mut file = Self {
+            path: path.clone(),
+            header: format!("{FORMAT}{node}\n"),
+            record: VoterRecord::default(),
+            is_stored: false,
+        };
+        match files::read_whole(&path, BYTES_MAX) {
+            Ok(bytes) => match bytes.strip_prefix(file.header.as_bytes()) {
+                Some(encoded) => {
+                    file.record =
+                        codec::decode(encoded).map_err(|error| unreadable(error.to_string()))?;
+                    file.is_stored = true;
+                }
+                // A cloned or renamed host: the promises are those of another name.
+                None if bytes.is_empty() || bytes.starts_with(FORMAT.as_bytes()) => {}
+                None => {
+                    return Err(unreadable(
+                        "it is damaged, or from a later release".to_owned(),
+                    ));
+                }
+            },
+            Err(error)
+                if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+            {
+                return Err(unreadable(error.to_string()));
+            }
+            Err(_) if folder.join("documents").exists() => {
+                file.record.history = VoterHistory::Complete
+            }
+            // The next write reports a failure.
+            Err(_) => file.is_stored = file.write().is_ok(),
+        }
+        Ok(file)
+    }
+
+    /// The stored voters.
+    pub fn names(&self) -> Option<VoterSet> {
+        self.record.list.as_ref().map(|list| list.names.clone())
+    }
+
+    pub(super) fn write(&self) -> anyhow::Result<()> {
+        let folder = self.path.parent().unwrap_or(Path::new("."));
+        std::fs::create_dir_all(folder)?;
+        files::write(
+            &self.path,
+            &[self.header.as_bytes(), &codec::encode(&self.record)].concat(),
+            files::PRIVATE,
+        )?;
+        // The rename must survive a power failure, too.
+        Ok(std::fs::File::open(folder)?.sync_all()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(folder: &Path, name: &str) -> Result<VoterFile, UnreadableVoterFile> {
+        VoterFile::open(folder, &NodeName::parse(name).unwrap())
+    }
+
+    #[test]
+    fn the_first_format_is_read_only_under_its_own_name_and_never_in_part() {
+        let folder = tempfile::tempdir().unwrap();
+        let (folder, path) = (folder.path(), folder.path().join("voters"));
+        let bytes = b"castor-voters-v1 a\n\x01\x00\x07\x02\x01a\x01b\x00\x01\x03\x09\x01\x03\x09\x00\x08\x01\x01b\x00";
+        std::fs::write(&path, bytes).unwrap();
+        let file = open(folder, "a").unwrap();
+        assert_eq!(file.names().unwrap().to_string(), "a, b");
+        assert_eq!(file.record.accepted.as_ref().unwrap().1.epoch, 8);
+        file.write().unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), bytes);
+        assert_eq!(open(folder, "b").unwrap().record, VoterRecord::default());
+
+        std::fs::write(&path, &bytes[..30]).unwrap();
+        assert!(open(folder, "a").is_err());
+        assert_eq!(std::fs::read(&path).unwrap(), bytes[..30]);
+    }
+
+    #[test]
+    fn only_documents_that_are_older_than_the_record_show_an_upgrade() {
+        let (new, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        open(new.path(), "a").unwrap();
+        for (folder, history) in [(new, VoterHistory::Unknown), (old, VoterHistory::Complete)] {
+            std::fs::create_dir(folder.path().join("documents")).unwrap();
+            assert_eq!(open(folder.path(), "a").unwrap().record.history, history);
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Runs the engine's voter reconfiguration (rules 43 to 46): stores the record, carries the requests and copies the MFA records.
+
+mod file;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use castor_config::Live;
+use castor_proto::codec::{self, Decode, Encode};
+use castor_proto::ids::NodeName;
+use castor_proto::voters::{VoterList, VoterReply, VoterRequest, VoterStep};
+use castor_replication::driver::{Handle, Notes, Unanswered, of_part};
+use castor_replication::engine::{
+    ChangeBlocked, VoterAction, VoterEvent, VoterInput, VoterReplies,
+};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+
+use crate::documents::{Documents, VOTERS};
+use crate::questions::Questions;
+pub use file::{UnreadableVoterFile, VoterFile};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// While a node that should vote cannot.
+const URGENT_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Why `castor voters recover` changed nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryRefusal {
+    #[error(
+        "a majority of the voters is running, so there is nothing to recover; to change the voters, set factors.voters on every node"
+    )]
+    QuorumExists,
+    #[error("no voters are configured; set factors.voters on every node")]
+    NoVoters,
+    #[error("this node is not ready; see castor status")]
+    NotReady,
+}
+
+/// The voter list of a running node; cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Voters {
+    handle: Handle,
+    config: Live,
+    questions: Questions,
+    documents: Documents,
+    /// Held from an input to the engine until its result is stored.
+    file: Arc<Mutex<VoterFile>>,
+    /// Held for a sequence of rounds. It has the nodes that refused the last request.
+    proposer: Arc<Mutex<BTreeSet<NodeName>>>,
+}
+
+impl Voters {
+    /// Answers the peers from now on.
+    pub fn new(
+        file: VoterFile,
+        handle: Handle,
+        config: Live,
+        questions: Questions,
+        documents: Documents,
+    ) -> Self {
+        let voters = Self {
+            handle,
+            config,
+            questions,
+            documents,
+            file: Arc::new(Mutex::new(file)),
+            proposer: Arc::default(),
+        };
+        let answering = voters.clone();
+        voters.questions.answer(VOTERS, move |_, request: String| {
+            let voters = answering.clone();
+            async move { Some(encode(&voters.answer(decode(&request)?).await?)) }
+        });
+        voters
+    }
+
+    /// Moves the list to the target, until it is aborted.
+    pub async fn follow(self) {
+        loop {
+            // This also gives the record to an engine that has restarted.
+            let own = self.answer(VoterRequest::default()).await;
+            if own.is_some_and(|own| !self.compare_with_peers(&own))
+                && self.documents.is_caught_up()
+            {
+                self.run_rounds(VoterEvent::Poll).await;
+            }
+            let status = self.handle.reachability().voters.clone();
+            let names = status
+                .list
+                .as_ref()
+                .map_or(&status.target, |list| &list.names);
+            let is_urgent = !status.is_in_force && names.contains(self.handle.node());
+            match self.documents.is_caught_up() {
+                true => {
+                    tokio::time::sleep(if is_urgent {
+                        URGENT_INTERVAL
+                    } else {
+                        POLL_INTERVAL
+                    })
+                    .await
+                }
+                false => drop(timeout(POLL_INTERVAL, self.documents.caught_up()).await),
+            }
+        }
+    }
+
+    /// Replaces a list whose majority is lost.
+    ///
+    /// # Errors
+    /// [`RecoveryRefusal`]
+    pub async fn recover(&self) -> Result<VoterList, RecoveryRefusal> {
+        if self.handle.readiness() != castor_replication::driver::Readiness::Ready {
+            return Err(RecoveryRefusal::NotReady);
+        }
+        let before = self
+            .file
+            .lock()
+            .await
+            .record
+            .list
+            .as_ref()
+            .map_or(0, |list| list.recoveries);
+        self.run_rounds(VoterEvent::Recover).await;
+        let status = self.handle.reachability().voters.clone();
+        match (status.list, status.blocked) {
+            (Some(list), _) if list.recoveries > before => Ok(list),
+            (None, None) => Err(RecoveryRefusal::NoVoters),
+            (None, _) | (_, Some(ChangeBlocked::NoQuorum(_))) => Err(RecoveryRefusal::NotReady),
+            _ => Err(RecoveryRefusal::QuorumExists),
+        }
+    }
+
+    /// Announces this node's state by gossip. Returns whether all nodes agree and nothing is pending, so that no poll is needed.
+    fn compare_with_peers(&self, own: &VoterReply) -> bool {
+        let (list, view) = (own.record.list.as_ref(), self.handle.reachability());
+        let id = list.map(VoterList::id).unwrap_or_default();
+        let is_settled = match list {
+            Some(list) => {
+                (own.target.is_empty() || own.target == list.names)
+                    && (view.voters.is_in_force || !list.names.contains(self.handle.node()))
+            }
+            None => own.target.is_empty(),
+        };
+        let state = format!("{id} {is_settled}");
+        // Cannot fail: it is short.
+        let _ = self
+            .handle
+            .board()
+            .publish(VOTERS, &Notes::from([("state".to_owned(), state.clone())]));
+        let others = self.handle.board().others();
+        let others = others.borrow();
+        let has_quorum = list.is_none_or(|list| {
+            list.names
+                .has_majority(|name| name == self.handle.node() || others.contains_key(name))
+        });
+        is_settled
+            && has_quorum
+            && view.voters.blocked.is_none()
+            && others
+                .values()
+                .all(|notes| of_part(notes, VOTERS).any(|(_, theirs)| theirs == state))
+    }
+
+    async fn run_rounds(&self, mut event: VoterEvent) {
+        let mut refused_before = self.proposer.lock().await;
+        while let Some((VoterAction::Send(nodes, request), _)) = self.step(event).await {
+            let (replies, refused) = self.send(nodes, *request).await;
+            // A link that breaks looks like a refusal, but not twice.
+            let legacy = &refused & &refused_before;
+            *refused_before = refused;
+            event = VoterEvent::Replies { replies, legacy };
+        }
+    }
+
+    /// Returns the replies, and the nodes that seem not to know the request.
+    async fn send(
+        &self,
+        mut nodes: Vec<NodeName>,
+        request: VoterRequest,
+    ) -> (VoterReplies, BTreeSet<NodeName>) {
+        let me = self.handle.node();
+        let includes_me = nodes.contains(me);
+        nodes.retain(|node| node != me);
+        let limit = if matches!(request.step, VoterStep::Transfer { .. }) {
+            TRANSFER_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
+        let encoded = encode(&request);
+        let own = async {
+            if includes_me {
+                self.answer(request).await
+            } else {
+                None
+            }
+        };
+        let (own, answers) = tokio::join!(
+            own,
+            self.questions
+                .ask_each::<Option<String>>(nodes, VOTERS, &encoded, limit)
+        );
+        let mut replies: VoterReplies = own.map(|reply| (me.clone(), reply)).into_iter().collect();
+        let (upgraded, mut refused) = (self.questions.nodes(VOTERS), BTreeSet::new());
+        for (node, answer) in answers {
+            match answer {
+                Ok(Some(text)) => replies.extend(decode(&text).map(|reply| (node, reply))),
+                Err(Unanswered::Refused | Unanswered::NoLink) if !upgraded.contains(&node) => {
+                    _ = refused.insert(node)
+                }
+                Ok(None) | Err(_) => {}
+            }
+        }
+        (replies, refused)
+    }
+
+    async fn answer(&self, request: VoterRequest) -> Option<VoterReply> {
+        if let VoterStep::Transfer { sources, .. } = &request.step {
+            self.documents.copy_from(sources).await.ok()?;
+        }
+        let needs_disk = request.step != VoterStep::Poll;
+        match self.step(VoterEvent::Request(request)).await? {
+            (VoterAction::Reply(reply), is_stored) if is_stored || !needs_disk => Some(*reply),
+            _ => None,
+        }
+    }
+
+    /// Returns the engine's action, and whether its record is on the disk.
+    async fn step(&self, event: VoterEvent) -> Option<(VoterAction, bool)> {
+        let this = self.clone();
+        // In its own task, because a cancelled caller must not lose the new record.
+        let step = async move {
+            let mut file = this.file.lock().await;
+            let input = VoterInput {
+                record: file.record.clone(),
+                target: this.config.load().target_voters(),
+                event,
+            };
+            let (record, action) = this.handle.step_voters(input).await?;
+            if let Some(list) = record
+                .list
+                .as_ref()
+                .filter(|_| record.list != file.record.list)
+            {
+                tracing::info!(voters = %list.names, epoch = list.epoch, "new voter list");
+            }
+            let has_changed = record != file.record;
+            if has_changed || !file.is_stored {
+                (file.record, file.is_stored) = (record, false);
+                let copy = file.clone();
+                match tokio::task::spawn_blocking(move || copy.write())
+                    .await
+                    .ok()?
+                {
+                    Ok(()) => file.is_stored = true,
+                    // Log reference: documents/not-stored
+                    Err(error) if has_changed => {
+                        tracing::warn!(why = format!("{error:#}"), "voter list not stored")
+                    }
+                    Err(_) => {}
+                }
+            }
+            Some((action, file.is_stored))
+        };
+        tokio::spawn(step).await.ok()?
+    }
+}
+
+fn encode(message: &impl Encode) -> String {
+    STANDARD.encode(codec::encode(message))
+}
+
+fn decode<T: Decode>(text: &str) -> Option<T> {
+    codec::decode(&STANDARD.decode(text).ok()?).ok()
+}

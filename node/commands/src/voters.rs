@@ -1,0 +1,76 @@
+//! `castor voters` and `castor voters recover`.
+
+use castor_api::status::Voters;
+use clap::{Args, Subcommand};
+
+use super::client::{Client, NodeArgs, read_answer};
+use super::{Done, Failure, print, print_json, say};
+
+/// Shows or recovers the MFA voter list. To change the voters, set factors.voters on every node.
+#[derive(Debug, Args)]
+pub(super) struct VotersArgs {
+    #[command(subcommand)]
+    command: VotersCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum VotersCommand {
+    /// Shows the voters in force, and why they differ from factors.voters.
+    #[command(after_help = "Example:\n  castor voters list --json\n\n\
+        Exit codes: 0 the list in force is the target, 1 the node could not be queried, 2 usage error, 3 a change is pending or \
+        the majority is lost.")]
+    List(NodeAndFormat),
+    /// Replaces the voter list after the permanent loss of its majority.
+    #[command(after_help = "Example:\n  castor voters recover\n\n\
+        Run it on one node, and only if the missing voters are off. If they are only cut off by a partition, a code can be \
+        accepted on both sides. The new list is factors.voters if most of these nodes are running, and otherwise up to three \
+        running nodes. Exit codes: 0 done, 1 refused because a majority is running, 2 usage error.")]
+    Recover(NodeAndFormat),
+}
+
+#[derive(Debug, Args)]
+struct NodeAndFormat {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn run(args: &VotersArgs) -> Done {
+    let (options, answer) = match &args.command {
+        VotersCommand::List(options) => (
+            options,
+            Client::new(&options.node)?.get("/admin/v1/voters")?,
+        ),
+        VotersCommand::Recover(options) => (
+            options,
+            Client::new(&options.node)?.post("/admin/v1/voters/recover", String::new())?,
+        ),
+    };
+    let voters: Voters = read_answer(&answer)?;
+    match options.json {
+        true => print_json(&answer)?,
+        false => print(&describe(&voters))?,
+    }
+    match args.command {
+        VotersCommand::Recover(_) => say("codes are accepted again within 66 s"),
+        VotersCommand::List(_) if voters.is_pending() => return Err(Failure::NotHealthy),
+        VotersCommand::List(_) => {}
+    }
+    Ok(())
+}
+
+pub(super) fn describe(voters: &Voters) -> String {
+    let mut text = match voters.epoch {
+        Some(epoch) => format!("voters: {} (epoch {epoch})\n", voters.names.join(", ")),
+        None => "voters: none\n".to_owned(),
+    };
+    if voters.differs_from_target() {
+        text.push_str(&format!("factors.voters: {}\n", voters.target.join(", ")));
+    }
+    if let Some(blocked) = &voters.blocked {
+        text.push_str(&format!("{} {}\n", blocked.detail, blocked.remedy));
+    }
+    text
+}

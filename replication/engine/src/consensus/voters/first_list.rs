@@ -1,0 +1,152 @@
+//! The voter lists that no earlier list has chosen: the first one (rule 45) and forced ones (rule 46).
+
+use castor_proto::ids::NodeName;
+use castor_proto::limits::VIEW_MAX;
+use castor_proto::voters::{VoterHistory, VoterList, VoterPhase, VoterSet};
+
+use super::proposer::{find_common_target, make_list};
+use super::{ChangeBlocked, VoterReplies};
+use crate::Engine;
+
+impl Engine {
+    /// The first list, after a poll in which no node had one; `None` if no voters are configured.
+    pub(super) fn make_first_list(
+        &self,
+        replies: &VoterReplies,
+    ) -> Result<Option<VoterList>, ChangeBlocked> {
+        self.require_all_replies(replies)?;
+        let names = match self.find_legacy_voters()? {
+            Some(names) => Some(names),
+            None => find_common_target(replies)?,
+        };
+        let Some(names) = names else {
+            return Ok(None);
+        };
+        let is_upgraded = |name: &NodeName| {
+            self.reaches_legacy(name)
+                || replies
+                    .get(name)
+                    .is_some_and(|reply| reply.record.history == VoterHistory::Complete)
+        };
+        if !names.has_majority(is_upgraded) && !self.voters.is_started_alone {
+            // Any node that is missing may be the cluster that these nodes were meant to join.
+            let missing = names.select(|name| !self.is_answering(name, replies));
+            if !missing.is_empty() {
+                return Err(ChangeBlocked::NotReady(missing));
+            }
+            if !self.reaches_majority(replies) {
+                return Err(ChangeBlocked::Minority);
+            }
+        }
+        Ok(Some(make_list(0, 0, names, replies)))
+    }
+
+    /// The list with which nodes of release 0.2 vote. They announce only its digest. It is this node's target, or else the first
+    /// names of the cluster, which the chart and `castor setup` chose.
+    fn find_legacy_voters(&self) -> Result<Option<VoterSet>, ChangeBlocked> {
+        let digests: Vec<u64> = self
+            .voters
+            .legacy
+            .iter()
+            .filter_map(|name| self.legacy_digest(name))
+            .collect();
+        if digests.is_empty() {
+            return Ok(None);
+        }
+        let all: VoterSet = self
+            .known_nodes()
+            .into_iter()
+            .chain([self.config.me.node.clone()])
+            .collect();
+        let prefixes = (1..=VIEW_MAX).map(|length| all.iter().take(length).cloned().collect());
+        let mut candidates = std::iter::once(self.voters.target.clone()).chain(prefixes);
+        let found = candidates.find(|names| digests.contains(&names.digest()));
+        found
+            .map(Some)
+            .ok_or_else(|| ChangeBlocked::Legacy(self.voters.legacy.iter().cloned().collect()))
+    }
+
+    /// After a rollback, nodes of release 0.2 may be a majority of another list. They cannot be stopped, so this node joins them.
+    pub(super) fn follow_legacy_majority(
+        &self,
+        list: &VoterList,
+        replies: &VoterReplies,
+    ) -> Option<VoterList> {
+        let names = self.find_legacy_voters().ok()??;
+        let has_list = |name: &NodeName| self.legacy_digest(name) == Some(names.digest());
+        let are_unanimous = self
+            .voters
+            .legacy
+            .iter()
+            .all(|name| has_list(name) || self.legacy_digest(name).is_none());
+        (names != list.names && names.has_majority(has_list) && are_unanimous)
+            .then(|| self.force_list(names, replies))
+    }
+
+    /// The target if most of it is here. Otherwise three nodes, or one, with the surviving voters first.
+    pub(super) fn make_recovery_list(&self, replies: &VoterReplies) -> VoterList {
+        let stays = |name: &NodeName| {
+            replies
+                .get(name)
+                .is_some_and(|reply| reply.phase != VoterPhase::Draining)
+        };
+        if self.voters.target.has_majority(stays) {
+            return self.force_list(self.voters.target.clone(), replies);
+        }
+        let mut names: Vec<NodeName> = replies.keys().filter(|name| stays(name)).cloned().collect();
+        names.sort_by_key(|name| !self.config.is_voter(name));
+        names.truncate(if names.len() < 3 { 1 } else { 3 });
+        self.force_list(names.into_iter().collect(), replies)
+    }
+
+    fn force_list(&self, names: VoterSet, replies: &VoterReplies) -> VoterList {
+        let old = self.voters.record.list.clone().unwrap_or_default();
+        make_list(
+            old.recoveries.saturating_add(1),
+            old.epoch.saturating_add(1),
+            names,
+            replies,
+        )
+    }
+
+    fn legacy_digest(&self, name: &NodeName) -> Option<u64> {
+        let notice = self
+            .notices
+            .get(name)
+            .filter(|_| self.reaches_legacy(name))?;
+        Some(notice.voters).filter(|digest| *digest != VoterSet::default().digest())
+    }
+
+    pub(super) fn reaches_node(&self, name: &NodeName) -> bool {
+        self.peers.get(name).is_some_and(|peer| self.reaches(peer))
+    }
+
+    pub(super) fn reaches_legacy(&self, name: &NodeName) -> bool {
+        self.voters.legacy.contains(name) && self.reaches_node(name)
+    }
+
+    pub(super) fn is_answering(&self, name: &NodeName, replies: &VoterReplies) -> bool {
+        replies.contains_key(name) || self.reaches_legacy(name)
+    }
+
+    pub(super) fn reaches_majority(&self, replies: &VoterReplies) -> bool {
+        let peers = self
+            .reached()
+            .filter(|peer| self.is_answering(&peer.member.node, replies));
+        2 * (1 + peers.count()) > self.cluster_size()
+    }
+
+    /// A running node that has not replied may have a list, or another target.
+    pub(super) fn require_all_replies(&self, replies: &VoterReplies) -> Result<(), ChangeBlocked> {
+        let reached: VoterSet = self
+            .reached()
+            .map(|peer| peer.member.node.clone())
+            .collect();
+        let silent = reached.select(|name| !self.is_answering(name, replies));
+        if silent.is_empty() {
+            Ok(())
+        } else {
+            Err(ChangeBlocked::NotReady(silent))
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Carries the used codes from one voter list to the next, so that the new voters need not wait for them to expire (rule 43).
+
+use std::collections::BTreeSet;
+
+use castor_proto::voters::{UsedCodes, VoterSet};
+
+use crate::consensus::vote_recovery::limit_report;
+use crate::{Code, Engine, Once, Value};
+
+impl Engine {
+    /// Other voters may have decided about the current codes, so this node does not vote on them.
+    pub(super) fn switch_voters(&mut self, names: VoterSet) {
+        self.config.voters = names;
+        self.config.first_start = false;
+        self.began = self.ticket_time();
+        self.forget_codes();
+        self.votes.forget_lists();
+        self.note_horizons();
+    }
+
+    pub(super) fn list_used_codes(&self) -> UsedCodes {
+        let limits = UsedCodes {
+            horizon: self.known_horizon(),
+            deleted: self.single_use.deleted_votes(),
+            ..UsedCodes::default()
+        };
+        self.pack_codes(
+            limits,
+            self.single_use.used().chain(self.votes.marked()).collect(),
+        )
+    }
+
+    /// Merges the reports of a majority of `voters`.
+    pub(super) fn merge_used_codes(
+        &self,
+        voters: &VoterSet,
+        mut reports: Vec<&UsedCodes>,
+    ) -> UsedCodes {
+        // Any majority will do, and a voter that has just restarted knows little.
+        reports.sort_by_key(|report| report.horizon);
+        reports.truncate(voters.len() / 2 + 1);
+        let mut limits = UsedCodes::default();
+        for UsedCodes {
+            horizon, deleted, ..
+        } in &reports
+        {
+            limits.horizon = limits.horizon.max(*horizon);
+            limits.deleted = (
+                limits.deleted.0.max(deleted.0),
+                limits.deleted.1.max(deleted.1),
+            );
+        }
+        self.pack_codes(limits, reports.into_iter().flat_map(unpack_codes).collect())
+    }
+
+    pub(super) fn take_over_codes(&mut self, used: &UsedCodes) {
+        self.single_use.note_deleted_votes(used.deleted);
+        for once in unpack_codes(used) {
+            self.votes.mark(once, None);
+        }
+        self.votes.lower_horizon(used.horizon);
+    }
+
+    fn pack_codes(&self, mut packed: UsedCodes, used: BTreeSet<Once>) -> UsedCodes {
+        let mut used = Vec::from_iter(used);
+        packed.horizon = packed
+            .horizon
+            .max(limit_report(&mut used, self.config.step_ms));
+        for once in used {
+            match once {
+                Once::Code(Code { of, step }) => packed.codes.push((of, step)),
+                Once::Value(Value { of, since, until }) => packed.values.push((of, since, until)),
+            }
+        }
+        packed
+    }
+}
+
+fn unpack_codes(used: &UsedCodes) -> impl Iterator<Item = Once> {
+    let codes = used
+        .codes
+        .iter()
+        .map(|&(of, step)| Once::Code(Code { of, step }));
+    codes.chain(
+        used.values
+            .iter()
+            .map(|&(of, since, until)| Once::Value(Value { of, since, until })),
+    )
+}

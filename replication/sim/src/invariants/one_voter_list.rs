@@ -1,0 +1,54 @@
+//! Each epoch has one voter list, and no majority still votes under a list that has a successor (rules 43 to 45).
+
+use std::collections::BTreeMap;
+
+use castor_proto::voters::VoterList;
+
+use super::{Invariant, Verdict};
+use crate::ledger::Ledger;
+use crate::world::World;
+
+#[derive(Default)]
+pub(super) struct OneVoterList {
+    epochs: BTreeMap<u64, VoterList>,
+}
+
+impl Invariant for OneVoterList {
+    fn name(&self) -> &'static str {
+        "one_voter_list"
+    }
+
+    fn looks(&mut self, world: &World, _: &Ledger) -> Verdict {
+        for list in world
+            .voter_disks
+            .iter()
+            .flatten()
+            .filter_map(|record| record.list.as_ref())
+        {
+            let known = self
+                .epochs
+                .entry(list.epoch)
+                .or_insert_with(|| list.clone());
+            if known.names != list.names {
+                return Err(format!(
+                    "epoch {} has the voters {} and also {}",
+                    list.epoch, known.names, list.names
+                ));
+            }
+        }
+        for old in self.epochs.values().rev().skip(1) {
+            let voting = world.running().filter(|(_, node)| {
+                let voters = node.engine.status().reachability.voters;
+                voters.is_in_force && voters.list.is_some_and(|list| list.epoch == old.epoch)
+            });
+            let voting: Vec<_> = voting.map(|(i, _)| World::name(i)).collect();
+            if old.names.has_majority(|name| voting.contains(name)) {
+                return Err(format!(
+                    "epoch {} has a successor, and {voting:?} still vote in it",
+                    old.epoch
+                ));
+            }
+        }
+        Ok(())
+    }
+}

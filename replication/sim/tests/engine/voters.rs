@@ -1,0 +1,229 @@
+//! The voter list moves to its target, and no code is accepted twice meanwhile (rules 43 to 46).
+
+use castor_engine::{ChangeBlocked, Code, Command, VoterStatus};
+use castor_proto::voters::{VoterHistory, VoterRecord, VoterSet};
+use castor_sim::world::{MS, World, is_valid};
+
+const SILENCE: u64 = 100_000 * MS;
+const A_WHILE: u64 = 8_000 * MS;
+
+fn names(nodes: &[usize]) -> VoterSet {
+    nodes.iter().copied().map(World::name).collect()
+}
+
+fn set_target(world: &mut World, nodes: &[usize]) {
+    world.voters.fill(names(nodes).to_vec());
+}
+
+fn prepare(size: usize, voters: &[usize]) -> World {
+    let mut world = World::empty(size, 1, |_| {});
+    world.recovers_votes = true;
+    world.voter_disks.fill(Some(VoterRecord::default()));
+    set_target(&mut world, voters);
+    world
+}
+
+fn start_all(mut world: World) -> World {
+    (0..world.size()).for_each(|i| world.start(i));
+    world.run_for(SILENCE);
+    world
+}
+
+fn status(world: &World, node: usize) -> VoterStatus {
+    world.node(node).engine.status().reachability.voters
+}
+
+fn has_list(world: &World, node: usize, voters: &[usize]) -> bool {
+    status(world, node)
+        .list
+        .is_some_and(|list| list.names == names(voters))
+}
+
+fn wait_for_list(world: &mut World, voters: &[usize]) {
+    world.until_within(A_WHILE, "the new list", |w| {
+        w.running().all(|(i, _)| has_list(w, i, voters))
+    });
+}
+
+fn current_code(world: &World, of: u128) -> Code {
+    Code {
+        of,
+        step: world.true_time() / world.step_ms,
+    }
+}
+
+fn accepts(world: &mut World, node: usize, code: Code, attempt: u8) -> bool {
+    is_valid(&world.use_code(node, code, attempt))
+}
+
+#[test]
+fn a_new_list_accepts_fresh_codes_at_once_and_no_used_ones() {
+    let mut world = start_all(prepare(5, &[0]));
+    let mut used = Vec::new();
+    for (of, target) in (0..).zip([
+        &[0][..],
+        &[0, 1, 2],
+        &[0, 1, 2, 3, 4],
+        &[0, 1, 2],
+        &[3, 4],
+        &[0],
+    ]) {
+        set_target(&mut world, target);
+        wait_for_list(&mut world, target);
+        let fresh = current_code(&world, of);
+        assert!(accepts(&mut world, 4, fresh, 1), "{target:?}");
+        used.push(fresh);
+        for code in &used {
+            assert!(
+                !(0..5).any(|node| accepts(&mut world, node, *code, 2)),
+                "{target:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn differing_targets_block_a_change_unless_their_node_drains() {
+    let mut world = start_all(prepare(3, &[0, 1, 2]));
+    world.voters[..2].fill(names(&[0]).to_vec());
+    world.run_for(A_WHILE);
+    assert!(has_list(&world, 0, &[0, 1, 2]));
+    assert!(
+        matches!(status(&world, 0).blocked, Some(ChangeBlocked::TargetsDiffer(targets)) if targets.len() == 2)
+    );
+    world.command(2, Command::Drain);
+    wait_for_list(&mut world, &[0]);
+}
+
+#[test]
+fn new_nodes_make_no_first_list_beside_an_old_node() {
+    let mut world = start_all(prepare(3, &[0]));
+    for new in [1, 2] {
+        world.crash(new);
+        world.cut(0, new);
+        world.voter_disks[new] = Some(VoterRecord::default());
+    }
+    set_target(&mut world, &[0, 1, 2]);
+    (1..3).for_each(|new| world.start(new));
+    world.run_for(SILENCE);
+    let code = current_code(&world, 1);
+    assert!(accepts(&mut world, 0, code, 1) && !accepts(&mut world, 1, code, 2));
+    assert_eq!(
+        status(&world, 1).blocked,
+        Some(ChangeBlocked::NotReady(names(&[0])))
+    );
+    world.heal();
+    wait_for_list(&mut world, &[0, 1, 2]);
+}
+
+#[test]
+fn a_stale_voter_and_one_with_an_empty_disk_are_no_quorum() {
+    let mut world = start_all(prepare(3, &[0, 1, 2]));
+    world.crash(2);
+    set_target(&mut world, &[0]);
+    wait_for_list(&mut world, &[0]);
+    world.crash(1);
+    world.voter_disks[1] = Some(VoterRecord::default());
+    for old in [1, 2] {
+        world.cut(0, old);
+        world.start(old);
+    }
+    world.run_for(SILENCE);
+    assert!(has_list(&world, 1, &[0, 1, 2]));
+    let code = current_code(&world, 1);
+    assert!(accepts(&mut world, 0, code, 1) && !accepts(&mut world, 1, code, 2));
+    world.heal();
+    wait_for_list(&mut world, &[0]);
+}
+
+#[test]
+fn a_rolling_replacement_of_all_disks_keeps_the_quorum() {
+    let mut world = start_all(prepare(3, &[0]));
+    set_target(&mut world, &[0, 1, 2]);
+    world.run_for(A_WHILE);
+    for node in 0..3 {
+        world.crash(node);
+        let code = current_code(&world, node as u128);
+        assert!(accepts(&mut world, (node + 1) % 3, code, 1), "{node}");
+        world.voter_disks[node] = Some(VoterRecord::default());
+        world.start(node);
+        world.run_for(A_WHILE);
+    }
+}
+
+#[test]
+fn a_change_is_completed_after_all_nodes_crash_in_it() {
+    let mut world = start_all(prepare(3, &[0, 1, 2]));
+    set_target(&mut world, &[1]);
+    world.until("a voter has stopped", |w| {
+        w.voter_disks
+            .iter()
+            .flatten()
+            .any(|record| record.accepted.is_some())
+    });
+    (0..3).for_each(|node| world.crash(node));
+    set_target(&mut world, &[0, 1, 2]);
+    let mut world = start_all(world);
+    assert_eq!(status(&world, 0).list.unwrap().epoch, 2);
+    let code = current_code(&world, 1);
+    assert!(accepts(&mut world, 0, code, 1));
+}
+
+#[test]
+fn only_a_command_replaces_a_lost_majority_and_no_code_works_twice() {
+    let mut world = start_all(prepare(3, &[0, 1, 2]));
+    world.recover_voters(0);
+    world.run_for(A_WHILE);
+    assert_eq!(status(&world, 0).list.unwrap().recoveries, 0);
+    world.voters[0] = names(&[0]).to_vec();
+    (1..3).for_each(|node| world.cut(0, node));
+    world.run_for(SILENCE);
+    assert_eq!(
+        status(&world, 0).blocked,
+        Some(ChangeBlocked::NoQuorum(names(&[1, 2])))
+    );
+    let code = current_code(&world, 1);
+    assert!(accepts(&mut world, 1, code, 1));
+    (1..3).for_each(|node| world.crash(node));
+    world.recover_voters(0);
+    for _ in 0..20 {
+        assert!(!accepts(&mut world, 0, code, 2));
+        world.run_for(5_000 * MS);
+    }
+    let next = current_code(&world, 1);
+    assert!(accepts(&mut world, 0, next, 2) && !accepts(&mut world, 0, next, 3));
+}
+
+#[test]
+fn the_list_of_an_older_release_stays_until_its_last_node_is_upgraded() {
+    let mut world = prepare(3, &[0, 1, 2]);
+    world.voter_disks[0] = None;
+    world.voters[0] = names(&[0]).to_vec();
+    let mut world = start_all(world);
+    assert!(has_list(&world, 1, &[0]));
+    assert_eq!(
+        status(&world, 1).blocked,
+        Some(ChangeBlocked::Legacy(names(&[0])))
+    );
+    let code = current_code(&world, 1);
+    assert!(accepts(&mut world, 1, code, 1) && !accepts(&mut world, 0, code, 2));
+    world.crash(0);
+    world.voter_disks[0] = Some(VoterRecord {
+        history: VoterHistory::Complete,
+        ..VoterRecord::default()
+    });
+    set_target(&mut world, &[0, 1, 2]);
+    world.start(0);
+    wait_for_list(&mut world, &[0, 1, 2]);
+    assert!(!accepts(&mut world, 1, code, 3));
+}
+
+#[test]
+fn start_alone_makes_a_first_list() {
+    let mut world = prepare(3, &[0]);
+    world.start(0);
+    world.run_for(SILENCE);
+    assert_eq!(status(&world, 0).blocked, Some(ChangeBlocked::Minority));
+    world.command(0, Command::StartAlone);
+    wait_for_list(&mut world, &[0]);
+}
