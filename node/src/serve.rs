@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use crate::app::{App, AppError};
 use castor_commands::{Done, Failure};
 use castor_config::{self as config, Loaded, Sources};
+use castor_ops::capacity::MemoryBudget;
 use castor_ops::lifecycle::Signals;
 use castor_ops::logging::{self, Logging};
 use castor_preflight::problem::Problem;
@@ -64,9 +65,7 @@ fn serve(loaded: Loaded, logging: Logging) -> Done {
         tracing::warn!("{warning}");
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if let Some(threads) = checked.loaded.config.node.threads {
-        runtime.worker_threads(threads);
-    }
+    runtime.worker_threads(MemoryBudget::of_process(&checked.loaded.config).request_threads);
     let runtime = runtime.enable_all().build().context("the runtime")?;
     let done = runtime.block_on(async {
         // Taken first, because a signal during the start must not kill a node that has already

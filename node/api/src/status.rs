@@ -25,7 +25,7 @@ pub struct Status {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wire: Option<u16>,
     pub state: String,
-    /// Whether all members are ready, and all seeds have answered.
+    /// Whether all members are ready and have the same join token, and all seeds have answered.
     pub healthy: bool,
     /// `complete`, `majority`, `minority` or `isolated`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,6 +44,9 @@ pub struct Status {
     pub mfa_quorum: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub voters: Option<Voters>,
+    /// The nodes with each join token, if they differ.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tokens: BTreeMap<String, Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fenced: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,6 +86,17 @@ pub struct Status {
 }
 
 impl Status {
+    /// [`Self::tokens`] as a sentence.
+    pub fn describe_tokens(&self) -> Option<String> {
+        let each: Vec<String> = self
+            .tokens
+            .iter()
+            .map(|(token, nodes)| format!("{token} on {}", nodes.join(", ")))
+            .collect();
+        (!each.is_empty())
+            .then(|| format!("The nodes have different join tokens: {}.", each.join("; ")))
+    }
+
     /// The asked node among the members.
     pub fn own(&self) -> Member {
         Member {
@@ -190,16 +204,27 @@ pub struct Bootstrap {
     pub shards_total: usize,
     pub seconds: f64,
     pub seconds_left: Option<f64>,
-    /// `refused`, `no_majority` or `unreached_nodes`. Only the last ends with a timeout.
+    /// `refused`, `no_majority`, `memory` or `unreached_nodes`. Only the last ends with a timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
 }
 
 impl Bootstrap {
+    /// What ends the wait of [`Self::blocked`].
+    pub fn advise(&self) -> &'static str {
+        match self.blocked.as_deref() {
+            Some("memory") => "Raise the limit, and restart the node",
+            _ => {
+                "Start or reconnect the other nodes. If they are permanently lost, run `castor start-alone`"
+            }
+        }
+    }
+
     /// [`Self::blocked`] as a sentence.
     pub fn explain_block(&self) -> Option<&'static str> {
         Some(match self.blocked.as_deref()? {
             "refused" => "a peer has refused it, so a cluster exists already",
+            "memory" => "the sessions do not fit into its memory limit",
             "unreached_nodes" => {
                 "the seeds and members that it has not reached may have the sessions, so it gives them a minute"
             }

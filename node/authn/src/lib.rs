@@ -27,6 +27,7 @@ pub mod credential;
 mod entries;
 pub mod expiry;
 pub mod file;
+mod hash_memory;
 mod in_force;
 pub mod ldap;
 pub mod password;

@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 use zeroize::Zeroizing;
 
 use crate::PasswordVersion;
+use crate::hash_memory::HashMemory;
 use castor_util::clock::{self, Rng};
 
 /// Default cost: 19 MiB, 2 passes, 1 lane.
@@ -85,6 +86,9 @@ pub enum HashError {
 pub trait Verifier: Send + Sync + 'static {
     /// Whether a password matches. `memory` is for Argon2, and may contain old data.
     fn verify_in(&self, password: &[u8], memory: &mut Vec<Block>) -> bool;
+
+    /// The memory of one check, in KiB.
+    fn memory_kib(&self) -> u64;
 }
 
 /// A stored hash, parsed and checked.
@@ -159,6 +163,10 @@ impl StoredHash {
 }
 
 impl Verifier for StoredHash {
+    fn memory_kib(&self) -> u64 {
+        self.cost.memory_kib.into()
+    }
+
     fn verify_in(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
         let mut out = Zeroizing::new(vec![0u8; self.hash.len()]);
         compute(self.cost, password, &self.salt, &mut out, memory).is_ok()
@@ -245,24 +253,31 @@ impl std::fmt::Debug for HashPool {
 }
 
 impl HashPool {
-    /// Starts `threads` threads, or one for each processor, behind a queue for `queue` waiting checks. They end when the pool is
+    /// Starts `threads` threads behind a queue for `queue` waiting checks. They end when the pool is
     /// dropped.
     ///
     /// # Errors
     /// The system cannot start a thread.
-    pub fn start(threads: impl Into<Option<usize>>, queue: usize) -> std::io::Result<Self> {
-        let processors = || std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = threads.into().unwrap_or_else(processors);
+    pub fn start(threads: usize, queue: usize) -> std::io::Result<Self> {
+        Self::start_within(threads, queue, u64::MAX)
+    }
+
+    /// The same, with a limit on the memory of all concurrent checks, in bytes.
+    ///
+    /// # Errors
+    /// The system cannot start a thread.
+    pub fn start_within(threads: usize, queue: usize, memory: u64) -> std::io::Result<Self> {
+        let budget = Arc::new(HashMemory::new(memory));
         let (sender, receiver) = sync_channel(QUEUE_MAX);
         let waiting = Arc::new(AtomicUsize::new(0));
         let spent = spent();
         let receiver = Arc::new(Mutex::new(receiver));
         for index in 0..threads.clamp(1, THREADS_MAX) {
             let (receiver, spent) = (Arc::clone(&receiver), spent.clone());
-            let waiting = Arc::clone(&waiting);
+            let (waiting, budget) = (Arc::clone(&waiting), Arc::clone(&budget));
             Builder::new()
                 .name(format!("password-{index}"))
-                .spawn(move || work(&receiver, &waiting, &spent))?;
+                .spawn(move || work(&receiver, &waiting, &spent, &budget))?;
         }
         Ok(Self {
             queue: Some(sender),
@@ -343,7 +358,7 @@ fn measured<T>(spent: &Counter, work: impl FnOnce() -> T) -> T {
     done
 }
 
-fn work(jobs: &Mutex<Receiver<Job>>, waiting: &AtomicUsize, spent: &Counter) {
+fn work(jobs: &Mutex<Receiver<Job>>, waiting: &AtomicUsize, spent: &Counter, budget: &HashMemory) {
     // On Linux each thread has its own nice value. If it cannot be lowered, only fairness suffers.
     if let Err(error) = rustix::process::setpriority_process(None, NICE) {
         // Log reference: logins/priority | The system does not allow a lower priority | None. Validations may be slower during a login peak
@@ -367,8 +382,18 @@ fn work(jobs: &Mutex<Receiver<Job>>, waiting: &AtomicUsize, spent: &Counter) {
         let Ok(job) = job else { return };
         waiting.fetch_sub(1, Ordering::Relaxed);
         if !job.answer.is_closed() {
+            let bytes = job.stored.memory_kib() << 10;
+            let lease = budget.try_lease(bytes);
+            if lease.is_none() || (memory.len() * Block::SIZE) as u64 != bytes {
+                memory = Vec::new();
+            }
+            let _lease = lease.unwrap_or_else(|| budget.lease(bytes));
             let password = job.password.as_bytes();
             let fits = measured(spent, || job.stored.verify_in(password, &mut memory));
+            // The next thread may allocate as soon as the lease ends.
+            if memory.len() > DEFAULT_COST.memory_kib as usize {
+                memory = Vec::new();
+            }
             // The caller may have gone away and need no answer.
             let _ = job.answer.send(fits);
         }
@@ -464,7 +489,12 @@ pub(crate) mod tests {
     fn threads_run_at_low_priority() {
         let (sender, receiver) = sync_channel::<Job>(1);
         let handle = std::thread::spawn(move || {
-            work(&Mutex::new(receiver), &AtomicUsize::new(1), &spent());
+            work(
+                &Mutex::new(receiver),
+                &AtomicUsize::new(1),
+                &spent(),
+                &HashMemory::new(u64::MAX),
+            );
             rustix::process::getpriority_process(None).unwrap()
         });
         drop(sender);

@@ -64,7 +64,8 @@ impl Site {
         };
         let mut config = Config::defaults().unwrap();
         config.node.state_folder = folder.join(name);
-        let keys = Stored::open(&config, &self.ring).unwrap();
+        let keys =
+            Stored::open(&config, &self.ring, &castor_proto::seal::Lineage::default()).unwrap();
         let address = SocketAddr::from(([127, 0, 0, 1], 0));
         let registry = Registry::new();
         let cluster = Cluster::start(Settings {

@@ -35,6 +35,13 @@ enum KeysCommand {
         it was interrupted. All members must be running. Exit codes: 0 all nodes use the new \
         key, 1 the rotation is incomplete (the reason is printed), 2 usage error.")]
     Rotate(NodeAndFormat),
+    /// Encrypts new and changed signing keys, MFA factors and consents with a new data key.
+    #[command(
+        after_help = "Example:\n  castor keys rotate && castor keys rotate-data-key\n\n\
+        A ban, `castor keys remove --force` and the replacement of the join token do this by themselves. Existing secrets keep \
+        their key until they change. Nodes of a release before 0.3 still encrypt with the first data key."
+    )]
+    RotateDataKey(NodeAndFormat),
     /// Generates a new key and distributes it to all nodes, without using it for encryption yet.
     #[command(after_help = "Example:\n  castor keys install && castor keys use")]
     Install(NodeAndFormat),
@@ -97,6 +104,12 @@ pub(super) fn run(args: &KeysArgs) -> Done {
             "/admin/v1/keys/rotate",
             String::new(),
             "all nodes now use the key",
+        ),
+        KeysCommand::RotateDataKey(asked) => change(
+            asked,
+            "/admin/v1/keys/rotate-data-key",
+            String::new(),
+            "secrets are now encrypted with the data key",
         ),
         KeysCommand::Install(asked) => change(
             asked,

@@ -54,9 +54,7 @@ pub(super) fn run(args: &StatusArgs) -> Done {
 /// The progress of a node that fills itself.
 fn filling(bootstrap: &Bootstrap) -> String {
     if let Some(why) = bootstrap.explain_block() {
-        return format!(
-            "waiting: {why}. If the other nodes are permanently lost, run `castor start-alone`\n"
-        );
+        return format!("waiting: {why}. {}\n", bootstrap.advise());
     }
     let left = match bootstrap.seconds_left {
         Some(left) => format!("about {left:.1} s left"),
@@ -91,6 +89,7 @@ fn connectivity(status: &Status) -> String {
             .filter(|voters| voters.is_pending())
             .map(super::voters::describe),
     );
+    out.extend(status.describe_tokens().map(|line| harmless(&line) + "\n"));
     if status.mfa_quorum == Some(false) {
         out.push_str("no MFA quorum: most voters are unreachable or have just started; see `castor factors without-quorum`\n");
     }

@@ -83,7 +83,7 @@ section! {
     pub struct AuthnPassword("authn.password") {
         /// Number of threads that verify passwords. They run at low priority, so a burst of logins
         /// does not slow down ticket validation. Each uses about 19 MiB of memory while it is
-        /// hashing. Defaults to one per CPU.
+        /// hashing. Defaults to one per CPU. The [memory limit](../operating/capacity.md#the-memory-limit) may allow fewer.
         threads: Option<usize> = "" in "1"..="64", Restart;
         /// Maximum number of logins waiting for a password thread. When the queue is full, users
         /// are asked to try again.

@@ -49,7 +49,8 @@ section! {
         /// so set this higher than the time that the load balancer needs to notice. The default is
         /// enough for a check every 5 s. A node without peers has no delay.
         drain_delay: Period = "6s" in "0s"..="1m", Shared;
-        /// Maximum number of open connections. Further connections wait in the listen backlog.
+        /// Maximum number of open connections. Further connections wait in the listen backlog. The
+        /// [memory limit](../operating/capacity.md#the-memory-limit) may allow fewer.
         max_connections: usize = "10000" in "1"..="1000000", Restart;
         /// Maximum size of a request body. Larger requests get status 413.
         max_body: ByteSize = "64KiB" in "4KiB"..="16MiB", Restart;

@@ -1,10 +1,11 @@
 //! `[node]`: the name and the threads of this node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use castor_proto::ids::{NodeName, ZoneName};
 
 use super::schema::section;
+use super::value::{Mismatch, Value, from_string};
 
 section! {
     /// This node.
@@ -16,8 +17,9 @@ section! {
         /// Zone (failure domain) of this node: a group of nodes that may fail together, such as
         /// those at one site. The nodes that decide on a service ticket are then chosen so that a
         /// majority of them survives the loss of another zone. Set it on all nodes or on none.
-        zone: Option<ZoneName> = "", Restart;
-        /// Number of threads that serve requests. Defaults to one per CPU.
+        /// Any Kubernetes label value is allowed, and an empty one means no zone.
+        zone: Option<ZoneLabel> = "", Restart;
+        /// Number of threads that serve requests. Defaults to one per CPU, but at most one per 64 MiB of the memory limit.
         threads: Option<usize> = "" in "1"..="256", Restart;
         /// Directory for the node's persistent state: rotated cluster keys, banned nodes, and the
         /// service definitions, settings, signing keys and second factors that are stored in the
@@ -29,7 +31,42 @@ section! {
     }
 }
 
+/// A zone as an operator or a platform writes it. One that is not a valid name is shown in a normalized form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ZoneLabel(Option<ZoneName>);
+
+impl Value for ZoneLabel {
+    const EXPECTED: &'static str = "a zone of up to 63 letters, digits, -, _ and .";
+
+    fn from_toml(value: &toml::Value, _base: &Path) -> Result<Self, Mismatch> {
+        from_string(value, |label| {
+            if label.len() > 63
+                || label.contains(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c))
+            {
+                return Err(Mismatch::default());
+            }
+            if label.is_empty() {
+                return Ok(Self(None));
+            }
+            // The digest keeps labels apart that differ only in case or in their end.
+            let normalized = format!(
+                "{:.25}-{:.6}",
+                label.to_ascii_lowercase().replace(['_', '.'], "-"),
+                blake3::hash(label.as_bytes()).to_hex().as_str()
+            );
+            let name = ZoneName::parse(label).or_else(|_| ZoneName::parse(&normalized));
+            name.map(|name| Self(Some(name)))
+                .map_err(|_| Mismatch::default())
+        })
+    }
+}
+
 impl Node {
+    /// The zone that this node announces.
+    pub fn zone_name(&self) -> Option<ZoneName> {
+        self.zone.clone()?.0
+    }
+
     /// The configured name, or the one made from the host name.
     ///
     /// # Errors

@@ -510,3 +510,28 @@ fn a_claim_that_would_be_ignored_is_refused() {
         );
     }
 }
+
+#[test]
+fn any_label_is_a_zone_and_different_labels_are_different_zones() {
+    let zone = |label: &str| {
+        let sources = Sources {
+            env: vec![("CASTOR_NODE__ZONE".to_owned(), label.to_owned())],
+            ..Sources::default()
+        };
+        load(&sources).unwrap().config.node.zone_name()
+    };
+    assert_eq!((zone(""), zone("eu-1").unwrap().as_str()), (None, "eu-1"));
+    let labels = [
+        "eu-1",
+        "EU-1",
+        "eu_1",
+        "eu.1",
+        "1",
+        &"a".repeat(62),
+        &"a".repeat(63),
+    ];
+    assert_eq!(
+        std::collections::BTreeSet::from(labels.map(|label| zone(label).unwrap())).len(),
+        labels.len()
+    );
+}

@@ -151,6 +151,7 @@ mod tests {
             },
             tls: None,
             closing: Arc::new(|| false),
+            admission: None,
             turns_away: None,
             extra_time: None,
             metrics: ServerMetrics::register(&prometheus::Registry::new()).unwrap(),

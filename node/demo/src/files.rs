@@ -18,7 +18,7 @@ use super::state::{
 use super::web_ca::Identity;
 use castor_authn::password;
 use castor_commands::demo::DemoArgs;
-use castor_commands::setup::texts::{NodeText, REQUEST_ID_HEADER, voters};
+use castor_commands::setup::texts::{NodeText, REQUEST_ID_HEADER, count_voters};
 use castor_config::{self as config, Sources, source::Origin};
 use castor_services::file::definitions;
 use castor_util::clock::Rng;
@@ -369,7 +369,11 @@ fn base_table(
         cluster: CLUSTER.to_owned(),
         cluster_listen: loopback(node.state.cluster_port),
         seeds: seeds.collect(),
-        voters: voters(all.iter().map(|node| node.state.name.clone())),
+        voters: all
+            .iter()
+            .take(count_voters(all.len()))
+            .map(|node| node.state.name.clone())
+            .collect(),
         // Not beside the files that are watched: every line written would wake the watcher.
         audit: path(&node.folder.join(AUDIT_FOLDER).join("audit.log")),
         ..NodeText::default()

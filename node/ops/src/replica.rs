@@ -50,7 +50,7 @@ fn describe(handle: &Handle, readiness: Readiness, status: &engine::Status) -> S
     let mut others = members.iter();
     let are_ready = others.all(|one| one.state == "ready" && one.link == Some(true));
     let (filling, reachability) = (&status.bootstrap, &status.reachability);
-    let seeds = seeds(handle);
+    let (seeds, tokens) = (seeds(handle), find_differing_tokens(handle));
     Status {
         node: handle.node().to_string(),
         zone: Some(status.zone.as_ref().map(ToString::to_string)),
@@ -60,7 +60,11 @@ fn describe(handle: &Handle, readiness: Readiness, status: &engine::Status) -> S
         build: Some(build().to_owned()),
         wire: Some(status.wire.number()),
         state: word(readiness).to_owned(),
-        healthy: readiness == Readiness::Ready && are_ready && seeds.is_empty(),
+        healthy: readiness == Readiness::Ready
+            && are_ready
+            && seeds.is_empty()
+            && tokens.is_empty(),
+        tokens,
         connectivity: Some(reachability.connectivity.as_str().to_owned()),
         primary: Some(readiness == Readiness::Ready && reachability.primary),
         seeds: Some(seeds),
@@ -144,4 +148,17 @@ fn point(handle: &Handle, sequence: u64, at: WallMs) -> Point {
 
 fn seconds(micros: u64) -> f64 {
     micros as f64 / 1_000_000.0
+}
+
+fn find_differing_tokens(handle: &Handle) -> BTreeMap<String, Vec<String>> {
+    let tokens = handle.board().tokens(handle.node());
+    let differing = tokens.iter().filter(|_| tokens.len() > 1);
+    differing
+        .map(|(token, nodes)| {
+            (
+                token.clone(),
+                nodes.iter().map(ToString::to_string).collect(),
+            )
+        })
+        .collect()
 }

@@ -12,7 +12,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use castor_ops::capacity::MemoryBudget;
 use castor_proto::ids::NodeName;
+use castor_proto::seal::Lineage;
 use castor_proto::seal::keyring::KeyRing;
 use castor_replication::driver::tls::{IdentityError, IdentityPem, NodeIdentity};
 use rustix::fs::Access;
@@ -342,7 +344,7 @@ fn keyring(config: &Config) -> Result<Stored, Problem> {
     let text = zeroize::Zeroizing::new(text);
     let ring = KeyRing::parse(&text)
         .map_err(|error| wrong(format!("cluster.keyring_file: {}: {error}", path.display())))?;
-    Stored::open(config, &ring).map_err(|error| {
+    Stored::open(config, &ring, &Lineage::parse(&text)).map_err(|error| {
         let folder = std::fs::read_dir(&config.node.state_folder);
         let says = format!("node.state_folder: {error:#}");
         Problem::about(says, []).or(folder.is_err_and(|error| may_pass(&error)))
@@ -397,9 +399,13 @@ fn users(
     keys: Option<&Stored>,
     rng: &Rng,
 ) -> Result<Arc<FileAuthenticator>, String> {
-    let password = &config.authn.password;
-    let pool = HashPool::start(password.threads, password.queue)
-        .map_err(|error| format!("authn.password.threads: {error}; use fewer"))?;
+    let budget = MemoryBudget::of_process(config);
+    let pool = HashPool::start_within(
+        budget.password_threads,
+        config.authn.password.queue,
+        budget.password_bytes,
+    )
+    .map_err(|error| format!("authn.password.threads: {error}; use fewer"))?;
     // No node starts without a key ring, but the users file is still checked, to report all problems at once.
     let key = keys.map_or_else(|| NameKey::drawn(rng), |keys| NameKey::of(keys.ring()));
     let path = config.authn.file.path.clone();

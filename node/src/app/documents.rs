@@ -128,7 +128,7 @@ pub(super) fn start(
         transition_check: Arc::new(move |edits| find_transitions(&services, edits)),
     };
     let documents = Documents::start(parts, metrics.registry());
-    Ok((questions, documents.map_err(AppError::metrics)?))
+    Ok((questions, documents?))
 }
 
 /// The settings among the documents.

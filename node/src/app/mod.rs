@@ -19,7 +19,6 @@ mod reloads;
 pub mod replica;
 pub mod routers;
 mod saml;
-mod store_limit;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,17 +28,18 @@ use castor_proto::version::CURRENT;
 use castor_replication::driver::Handle;
 use tokio::task::JoinHandle;
 
+use castor_cluster::documents::Stored;
 use castor_cluster::questions::Questions;
 use castor_cluster::snapshot::Snapshots;
-use castor_config::{Http, Listen, Live};
+use castor_config::{Config, Http, Listen, Live};
 use castor_ops::audit::Audit;
-use castor_ops::capacity::Recorder;
+use castor_ops::capacity::{MemoryBudget, Recorder};
 use castor_ops::health::Health;
 use castor_ops::lifecycle::{self, Changes, Signals, Stop};
 use castor_ops::logging::Logging;
 use castor_ops::metrics::Metrics;
 use castor_ops::reload::Reloader;
-use castor_ops::server::{self, Limits, Listener, Options, Running, ServerMetrics};
+use castor_ops::server::{self, Admission, Limits, Listener, Options, Running, ServerMetrics};
 use castor_sso::mail;
 use castor_sso::sign_in::Sso;
 use castor_sso::slo::Slo;
@@ -84,8 +84,10 @@ impl AppError {
             Self::Failed(error.to_string())
         }
     }
+}
 
-    fn metrics(error: prometheus::Error) -> Self {
+impl From<prometheus::Error> for AppError {
+    fn from(error: prometheus::Error) -> Self {
         Self::Failed(format!("metrics: {error}"))
     }
 }
@@ -137,22 +139,12 @@ impl App {
         rng: Rng,
     ) -> Result<Self, AppError> {
         let config = checked.loaded.config.clone();
-        let metrics = new_metrics(logging.as_ref()).map_err(AppError::metrics)?;
+        let metrics = new_metrics(logging.as_ref())?;
         // Before the node contacts its peers.
         let [http, ops, admin] = bind_all(&checked)?;
         let help_desk = help_desk::bind(&config.ops)?;
         let audit = open_audit(&checked, http.listen(), &clock, &metrics)?;
-        let first_start = config.node.is_of_new_demo();
-        let voter_file = VoterFile::open(&config.node.state_folder, &checked.node)?;
-        let stored = documents::open(&checked, &clock, &metrics)?;
-        let replica = Replica::start(
-            &checked,
-            metrics.registry(),
-            first_start,
-            voter_file.names(),
-        )
-        .await?;
-        show_times(&checked, &metrics);
+        let (replica, stored, voter_file) = open_and_join(&checked, &clock, &metrics).await?;
         let assembly = Assembly::new(
             &checked,
             Base {
@@ -170,10 +162,10 @@ impl App {
         )?;
         // Before the node is visible, so that no later change of a file is missed.
         let changes = Changes::watch(&assembly.reloader, assembly.shared.live.shares());
-        let counts = ServerMetrics::register(assembly.shared.metrics.registry());
-        let counts = counts.map_err(AppError::metrics)?;
+        let counts = ServerMetrics::register(assembly.shared.metrics.registry())?;
         let mut tasks = assembly.start_tasks(&checked);
         tasks.push(replica.remember_peers(&config));
+        tasks.push(tokio::spawn(assembly.shared.keys.clone().claim_folder()));
         let Assembly {
             shared,
             routers,
@@ -184,13 +176,14 @@ impl App {
             limits,
             tls,
             closing: closing(&routers.health),
+            admission: None,
             turns_away: Some(turns_away(&routers.health, &shared.live)),
             extra_time: Some(hook_time(&shared.live)),
             metrics: counts.clone(),
         };
         let (limits, few) = limits(&config.http);
         log_places(http.listen(), ops.listen(), &replica);
-        let for_users = options("http", limits, shared.tls);
+        let for_users = within_budget(options("http", limits, shared.tls), &config);
         let primary = PrimaryPort::configure(&config, &routers, &for_users, &shared.metrics);
         Ok(Self {
             tasks,
@@ -347,6 +340,26 @@ impl App {
     }
 }
 
+/// Reads the state folder, and then contacts the peers.
+async fn open_and_join(
+    checked: &Checked,
+    clock: &Clock,
+    metrics: &Metrics,
+) -> Result<(Replica, Stored, VoterFile), AppError> {
+    let node = &checked.loaded.config.node;
+    let first_start = node.is_of_new_demo();
+    let voter_file = VoterFile::open(&node.state_folder, &checked.node)?;
+    let stored = documents::open(checked, clock, metrics)?;
+    checked
+        .keys
+        .check_documents(&stored)
+        .map_err(|error| AppError::Configuration(vec![format!("node.state_folder: {error}")]))?;
+    let replica =
+        Replica::start(checked, metrics.registry(), first_start, voter_file.names()).await?;
+    show_times(checked, metrics);
+    Ok((replica, stored, voter_file))
+}
+
 fn new_metrics(logging: Option<&Logging>) -> prometheus::Result<Metrics> {
     let metrics = Metrics::new(CURRENT.number())?;
     if let Some(logging) = logging {
@@ -366,6 +379,20 @@ fn bind_all(checked: &Checked) -> Result<[Listener; 3], AppError> {
         bind(&config.ops.listen, None)?,
         bind(&admin, checked.admin_group)?,
     ])
+}
+
+fn within_budget(options: Options, config: &Config) -> Options {
+    let budget = MemoryBudget::of_process(config);
+    tracing::info!(
+        password_threads = budget.password_threads,
+        connections = budget.connections,
+        store_mib = budget.store_bytes >> 20,
+        "memory budget"
+    );
+    Options {
+        admission: Some(Arc::new(Admission::new(&budget, config.http.max_body.0))),
+        ..options
+    }
 }
 
 fn log_places(http: &Listen, ops: &Listen, replica: &Replica) {

@@ -135,9 +135,9 @@ impl Shared {
         }
         let registry = metrics.registry();
         let upstreams = Upstreams::new(checked.upstreams.clone(), registry);
-        let calls = OutboundMetrics::register(registry).map_err(AppError::metrics)?;
+        let calls = OutboundMetrics::register(registry)?;
         let outbound = Outbound::new(live.clone(), checked.trust.clone(), calls);
-        let limit = LimitMetrics::register(registry).map_err(AppError::metrics)?;
+        let limit = LimitMetrics::register(registry)?;
         let tickets = Tickets::new(handle.clone(), live.clone()).counting(limit);
         let network = documents.clone().zip(questions.clone());
         let voters = base
@@ -160,7 +160,7 @@ impl Shared {
             services: checked.services.registry(),
             outbound: outbound.clone(),
             audit: audit.clone(),
-            metrics: SloMetrics::register(registry).map_err(AppError::metrics)?,
+            metrics: SloMetrics::register(registry)?,
             letters: vec![Arc::new(saml.clone()), Arc::new(oidc.clone())],
         });
         let parts = key_parts(&handle, &live, &rng, documents.as_ref());
@@ -170,10 +170,10 @@ impl Shared {
         Ok(Self {
             voters,
             recorder: recorder.transpose()?,
-            keys: keys.map_err(AppError::metrics)?,
+            keys: keys?,
             snapshots: Snapshots::new(&live.load(), handle.clone(), rng.clone()),
             people: People::new(checked, &outbound, registry)?,
-            upstreams: upstreams.map_err(AppError::metrics)?,
+            upstreams: upstreams?,
             doctor: doctor(&live, questions.as_ref(), checked, (&handle, &metrics)),
             live,
             handle,
@@ -223,7 +223,7 @@ fn recorder(
         audit: audit.clone(),
         passwords: checked.users.hash_time().clone(),
     };
-    Recorder::open(parts, metrics.registry()).map_err(AppError::metrics)
+    Recorder::open(parts, metrics.registry()).map_err(AppError::from)
 }
 
 fn doctor(

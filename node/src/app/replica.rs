@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use castor_ops::capacity::MemoryBudget;
 use castor_proto::version::VersionRange;
 use castor_proto::voters::VoterSet;
 use castor_replication::driver::{
@@ -13,7 +14,7 @@ use castor_replication::engine::{self, Tuning};
 use prometheus::Registry;
 use tokio::task::JoinHandle;
 
-use super::{AppError, peer_addresses, store_limit};
+use super::{AppError, peer_addresses};
 use castor_config::Config;
 use castor_config::types::{HostPort, Snapshot};
 use castor_preflight::Checked;
@@ -51,7 +52,7 @@ impl Replica {
             net.last_addresses =
                 peer_addresses::read(&peer_addresses::path(&checked.loaded.config));
         }
-        let bytes_max = store_limit::find(&checked.loaded.config);
+        let bytes_max = MemoryBudget::of_process(&checked.loaded.config).store_bytes;
         let tune = parts.tune;
         parts.tune = Box::new(move |engine| {
             tune(engine);
@@ -129,7 +130,7 @@ pub fn plan(
     let named = config.cluster.advertise.as_ref();
     let named = named.filter(|advertise| advertise.address().is_none());
     net.advertise_name = named.map(ToString::to_string);
-    net.zone.clone_from(&config.node.zone);
+    net.zone = config.node.zone_name();
     net.gossip.forget_after = config.cluster.forget_after.0;
     Ok((net, parts))
 }
@@ -149,7 +150,7 @@ fn refused(error: &ClusterError) -> AppError {
 
 /// Applies the configuration to the engine.
 fn tuned(config: &Config) -> Box<dyn FnOnce(&mut engine::Config) + Send> {
-    let (cluster, zone) = (config.cluster.clone(), config.node.zone.clone());
+    let (cluster, zone) = (config.cluster.clone(), config.node.zone_name());
     let hold = config.tickets.snapshot == Snapshot::OnStop;
     let (tuning, voters) = (tuning(config), config.target_voters());
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);

@@ -68,11 +68,9 @@ impl Routers {
         } = shared;
         let registry = metrics.registry();
         let (config, people) = (&checked.loaded.config, &shared.people);
-        let throttle = Throttle::new(handle.clone(), live.clone(), &people.handlers, registry)
-            .map_err(AppError::metrics)?;
-        let authn =
-            Chain::new(&people.handlers, &people.sources, registry).map_err(AppError::metrics)?;
-        let factors = factors(checked, shared, &authn, &throttle).map_err(AppError::metrics)?;
+        let throttle = Throttle::new(handle.clone(), live.clone(), &people.handlers, registry)?;
+        let authn = Chain::new(&people.handlers, &people.sources, registry)?;
+        let factors = factors(checked, shared, &authn, &throttle)?;
         let sso = Sso::new(sign_in::Parts {
             config: live.clone(),
             web: Arc::clone(&checked.web),
@@ -85,14 +83,13 @@ impl Routers {
             rng: rng.clone(),
             outbound: shared.outbound.clone(),
             slo: shared.slo.clone(),
-            under_way: UnderWay::register(registry).map_err(AppError::metrics)?,
-            hand_back: HandBack::register(registry).map_err(AppError::metrics)?,
-            pending: PendingLogins::register(registry, shared.questions.clone(), rng)
-                .map_err(AppError::metrics)?,
-            hook_metrics: HookMetrics::register(registry).map_err(AppError::metrics)?,
+            under_way: UnderWay::register(registry)?,
+            hand_back: HandBack::register(registry)?,
+            pending: PendingLogins::register(registry, shared.questions.clone(), rng)?,
+            hook_metrics: HookMetrics::register(registry)?,
         });
         let sso = with_protocols(sso.with_factors(factors.clone()), shared);
-        let requests = RequestMetrics::register(registry).map_err(AppError::metrics)?;
+        let requests = RequestMetrics::register(registry)?;
         let health = build_health(shared);
         let prefix = &config.http.prefix.0;
         let doctor = shared.doctor.route(prefix, &health);

@@ -224,6 +224,12 @@ fn a_token_is_replaced_on_running_nodes_and_the_old_one_is_then_refused() {
             let before = reloads();
             succeed(join(&house, name, &token, &[]));
             node.until("reloaded", || reloads() > before);
+            if name == "cas1" {
+                second.until("the tokens differ", || {
+                    let said = ask(&second, "status");
+                    said.code == 3 && said.out.contains(&format!("(round {step}) on cas1"))
+                });
+            }
         }
         until_healthy(&first, 1);
         tokens.push(token);
@@ -335,4 +341,102 @@ fn a_backup_passes_through_standard_output_and_input() {
         .unwrap();
     let listed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     assert_eq!(listed["cluster"], "test", "{output:?}");
+}
+
+#[test]
+fn a_state_folder_of_another_token_is_refused_and_left_as_it_is() {
+    // Release 0.2 wrote the file `keys` only after a rotation.
+    for has_keys_file in [true, false] {
+        let house = House::new();
+        let token = new_token(&house, &[]);
+        let first = found(&house, &token);
+        succeed(ask(&first, "oidc keys init"));
+        let before = json(&first, "oidc keys list");
+        stop(first);
+        if !has_keys_file {
+            std::fs::remove_file(house.at("cas1/state/keys")).unwrap();
+        }
+
+        succeed(join(&house, "cas1", &new_token(&house, &[]), &["--force"]));
+        let said = house.configured("cas1").refused("log.level=info");
+        assert!(
+            said.code == 2 && said.err.contains("belongs to another"),
+            "{}",
+            said.err
+        );
+        assert_eq!(house.at("cas1/state/keys").exists(), has_keys_file);
+
+        succeed(join(&house, "cas1", &token, &["--force"]));
+        let again = house.configured("cas1").start();
+        again.until_ready();
+        assert_eq!(json(&again, "oidc keys list"), before);
+    }
+}
+
+#[test]
+fn a_state_folder_that_missed_the_replacement_of_the_token_is_still_its_own() {
+    let house = House::new();
+    let mut token = new_token(&house, &[]);
+    let first = found(&house, &token);
+    succeed(ask(&first, "members ban stolen"));
+    stop(first);
+    for _ in 0..6 {
+        token = succeed(castor_with_input(&["token", "renew"], &token));
+    }
+    succeed(join(&house, "cas1", &token, &["--force"]));
+    let node = house.configured("cas1").start();
+    node.until_ready();
+    assert!(ask(&node, "members list").out.contains("stolen"));
+}
+
+#[test]
+fn two_installations_with_one_token_stay_apart() {
+    let house = House::new();
+    let token = new_token(&house, &[]);
+    succeed(join(
+        &house,
+        "cas1",
+        &token,
+        &["--installation", "sso/prod"],
+    ));
+    let first = house.configured("cas1").start();
+    first.until_ready();
+    succeed(join(
+        &house,
+        "cas2",
+        &token,
+        &["--installation", "sso/test"],
+    ));
+    let other = start(&house, "cas2", &first);
+    other.until("refused", || {
+        other.log().contains("belongs to another cluster")
+    });
+    // A certificate of an earlier release names no installation.
+    let _older = join_and_start(&house, "cas3", &token, &first);
+    assert_eq!(
+        json(&first, "status")["members"].as_array().unwrap().len(),
+        1
+    );
+}
+
+#[test]
+fn an_updated_token_brings_new_files_and_seeds_to_the_same_cluster() {
+    let house = House::new();
+    let token = new_token(&house, &["--seed", "127.0.0.1:1"]);
+    let first = found(&house, &token);
+    house.write("common/users.toml", "# empty\n");
+    let token = succeed(castor_with_input(
+        &[
+            "token",
+            "update",
+            "--files",
+            &house.shown("common"),
+            "--seed",
+            &first.cluster,
+        ],
+        &token,
+    ));
+    succeed(join(&house, "cas2", &token, &[]));
+    assert_eq!(house.read("cas2/users.toml"), "# empty\n");
+    until_healthy(&house.configured("cas2").start(), 1);
 }

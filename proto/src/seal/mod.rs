@@ -12,6 +12,7 @@ pub mod aead;
 pub mod base64url;
 pub mod envelope;
 pub mod keyring;
+mod lineage;
 pub mod sign;
 
 pub use envelope::{
@@ -19,4 +20,5 @@ pub use envelope::{
     seal_pieces,
 };
 pub use keyring::{ClusterKey, KeyEntry, KeyId, KeyRing, KeyRole, Purpose};
+pub use lineage::Lineage;
 pub use sign::{NodeSigner, PublicKey};

@@ -113,6 +113,8 @@ enum Relief {
     KillDrained(usize, u64),
     SetClock(usize, i64),
     Restart(usize),
+    /// A restart with an empty state folder.
+    LoseDisk(usize),
 }
 
 /// Causes the faults of one run.
@@ -343,18 +345,28 @@ impl Nemesis {
                 .for_each(|(a, b)| self.later(at, Relief::Cut(*a, *b)));
             let end = at + self.duration();
             self.later(end, Relief::Mend(cuts));
-        }
-        let victim = self.random.below(world.size() as u64) as usize;
-        if self.random.once_in(3)
-            && world.nodes[victim].is_some()
-            && world.running().count() > 1
-            && may_lose_disk(world)
-        {
-            world.crash(victim);
-            world.voter_disks[victim] = Some(VoterRecord::default());
-            self.later(world.now + 500 * MS, Relief::Start(victim));
+        } else if self.random.once_in(2) {
+            self.form_stale_quorum(world);
         }
         true
+    }
+
+    /// A minority misses the change. Then another node loses its disk, and reaches only that minority.
+    fn form_stale_quorum(&mut self, world: &mut World) {
+        let (size, victim) = (world.size(), world.size() / 2);
+        let side: Vec<bool> = (0..size).map(|i| i > victim).collect();
+        let mut cuts = split(world, &side);
+        let at = world.now + self.random.between(3_000, 8_000) * MS;
+        self.later(at, Relief::LoseDisk(victim));
+        self.later(
+            at,
+            Relief::Mend((victim + 1..size).map(|i| (victim, i)).collect()),
+        );
+        for informed in 0..victim {
+            self.later(at, Relief::Cut(victim, informed));
+            cuts.push((victim, informed));
+        }
+        self.later(at + 12_000 * MS, Relief::Mend(cuts));
     }
 
     fn form_forgetful_quorum(&mut self, world: &mut World, victim: usize) {
@@ -376,12 +388,20 @@ impl Nemesis {
         self.later(restart + 20_000 * MS, Relief::Mend(cuts));
     }
 
-    /// Makes the clock of one host wrong before any node has started.
+    /// Makes the clock of one host wrong before any node has started. It may also be cut off, with its own target.
     pub fn begin(&mut self, world: &mut World) {
         if self.flavour == Flavour::Codes {
             let victim = self.random.below(world.size() as u64) as usize;
             let end = world.now + self.duration();
             self.step_clock(world, victim, end);
+            if !self.keeps_voters && self.random.once_in(4) {
+                world.voters[victim] = vec![World::name(victim)];
+                let cuts = split(
+                    world,
+                    &(0..world.size()).map(|i| i == victim).collect::<Vec<_>>(),
+                );
+                self.later(world.now + 10_000 * MS, Relief::Mend(cuts));
+            }
         }
     }
 
@@ -453,7 +473,11 @@ impl Nemesis {
                 world.crash(i);
                 self.later(world.now + 500 * MS, Relief::Start(i));
             }
-            Relief::Restart(_) => {}
+            Relief::LoseDisk(i) if world.running().count() > 1 && may_lose_disk(world, i) => {
+                self.relieve(world, Relief::Restart(i));
+                world.voter_disks[i] = Some(VoterRecord::default());
+            }
+            Relief::Restart(_) | Relief::LoseDisk(_) => {}
         }
     }
 
@@ -488,13 +512,14 @@ impl Nemesis {
 }
 
 /// Rule 44 tolerates lost disks as long as they are a minority of every list that a node still has.
-fn may_lose_disk(world: &World) -> bool {
+fn may_lose_disk(world: &World, node: usize) -> bool {
     world.voter_disks.iter().flatten().all(|record| {
         let mut lists = record
             .list
             .iter()
             .chain(record.accepted.iter().map(|(_, next)| next));
-        record.history == VoterHistory::Complete && lists.all(|list| list.names.len() >= 3)
+        record.history == VoterHistory::Complete
+            && lists.all(|list| list.names.len() >= 3 || !list.names.contains(&World::name(node)))
     })
 }
 

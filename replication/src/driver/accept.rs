@@ -191,7 +191,16 @@ async fn judge(
         return Err(Refusal::Malformed);
     }
     let ours = certificate.names.contains(&cluster_host(&shared.cluster));
-    if hello.cluster != shared.cluster_tag || !ours {
+    let installations = shared
+        .credentials
+        .borrow()
+        .installation
+        .clone()
+        .zip(certificate.installation(&shared.cluster));
+    if hello.cluster != shared.cluster_tag
+        || !ours
+        || installations.is_some_and(|(own, theirs)| own != theirs)
+    {
         return Err(Refusal::OtherCluster);
     }
     if !certificate

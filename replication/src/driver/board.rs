@@ -67,6 +67,8 @@ impl Default for Board {
     }
 }
 
+const TOKEN: &str = "token";
+
 impl Board {
     /// Tells the other nodes these notes of one part of the application, and none that it told before.
     ///
@@ -105,6 +107,33 @@ impl Board {
     /// Links with peers that have one of these keys, even if they have no key of the ring. They then get the ring from the notes.
     pub fn set_join_keys(&self, keys: Vec<KeyId>) {
         self.join_keys.send_replace(keys);
+    }
+
+    /// Announces which join token this node has, and in which round of a replacement.
+    pub fn set_token(&self, label: Option<String>) {
+        // Cannot fail: it is short.
+        let _ = self.publish(
+            TOKEN,
+            &label
+                .map(|label| ("label".to_owned(), label))
+                .into_iter()
+                .collect(),
+        );
+    }
+
+    /// The live nodes that have announced each join token. `me` is this node.
+    pub fn tokens(&self, me: &NodeName) -> BTreeMap<String, Vec<NodeName>> {
+        let (own, others) = (self.own.borrow(), self.others.borrow());
+        let mut tokens = BTreeMap::<String, Vec<NodeName>>::new();
+        for (node, notes) in others.iter().chain([(me, &*own)]) {
+            if let Some((_, label)) = of_part(notes, TOKEN).next() {
+                tokens
+                    .entry(label.to_owned())
+                    .or_default()
+                    .push(node.clone());
+            }
+        }
+        tokens
     }
 
     pub(super) fn join_keys(&self) -> Vec<KeyId> {

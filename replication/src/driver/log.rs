@@ -64,6 +64,10 @@ fn starts_without_nodes() {
 }
 
 fn start_blocked(why: StartBlocked) {
+    if why == StartBlocked::Memory {
+        // Log reference: cluster/too-small | The node has less memory than its peers | Raise its memory limit, and restart it
+        return tracing::error!("the sessions do not fit into this node's memory limit");
+    }
     if why == StartBlocked::UnreachedNodes {
         return tracing::info!(
             "waiting up to a minute for unreached nodes, which may have the sessions; `castor status` names them"

@@ -360,5 +360,6 @@ fn credentials(
         client: quic::client_config(identity, provider)?,
         server: Arc::new(quic::server_config(identity, provider)?),
         signer: Arc::clone(identity.signer()),
+        installation: identity.installation.clone(),
     })
 }

@@ -14,7 +14,7 @@ use rcgen::{
     PKCS_ECDSA_P256_SHA256, PKCS_ED25519, SanType, SignatureAlgorithm, date_time_ymd,
 };
 
-use crate::driver::tls::{cluster_host, joined_host, node_host};
+use crate::driver::tls::{cluster_host, installation_host, joined_host, node_host};
 
 /// Certificates are valid from this long before their creation, for hosts whose clocks are behind.
 const BACKDATE_MS: u64 = 3_600_000;
@@ -155,9 +155,19 @@ impl Authority {
     ///
     /// # Errors
     /// The library's error.
-    pub fn issue_joined(&self, node: &NodeName, now: WallMs, days: u64) -> Result<Pem, PkiError> {
+    pub fn issue_joined(
+        &self,
+        node: &NodeName,
+        installation: Option<&str>,
+        now: WallMs,
+        days: u64,
+    ) -> Result<Pem, PkiError> {
         let key = KeyPair::generate_for(&PKCS_ED25519)?;
-        self.sign_node(&key, node, Some(joined_host(&self.name, now)), now, days)
+        let marks = installation
+            .map(|name| installation_host(&self.name, name))
+            .into_iter()
+            .chain([joined_host(&self.name, now)]);
+        self.sign_node(&key, node, marks, now, days)
     }
 
     /// As [`Self::issue_node`], for a key that exists.
@@ -179,12 +189,12 @@ impl Authority {
         &self,
         key: &KeyPair,
         node: &NodeName,
-        mark: Option<String>,
+        marks: impl IntoIterator<Item = String>,
         now: WallMs,
         days: u64,
     ) -> Result<Pem, PkiError> {
         let mut names = vec![cluster_host(&self.name), node_host(&self.name, node)];
-        names.extend(mark);
+        names.extend(marks);
         let mut params = leaf_params(node.as_str(), &names, now, days)?;
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,

@@ -63,6 +63,7 @@ pub(super) struct Credentials {
     pub(super) client: ClientConfig,
     pub(super) server: Arc<ServerConfig>,
     pub(super) signer: Arc<NodeSigner>,
+    pub(super) installation: Option<String>,
 }
 
 /// What all tasks of a network share.

@@ -102,6 +102,15 @@ pub(super) fn joined_host(cluster: &str, at: WallMs) -> String {
     format!("t{at}.joined.{cluster}.castor.internal")
 }
 
+/// The name that binds a certificate to one of several installations with the same token.
+pub(super) fn installation_host(cluster: &str, installation: &str) -> String {
+    format!(
+        "i{:.32}.installation.{}",
+        blake3::hash(installation.as_bytes()).to_hex().as_str(),
+        cluster_host(cluster)
+    )
+}
+
 /// A node's certificate chain, key and cluster authority, checked against each other.
 pub struct NodeIdentity {
     cluster: String,
@@ -110,6 +119,7 @@ pub struct NodeIdentity {
     key: PrivateKeyDer<'static>,
     roots: Arc<RootCertStore>,
     signer: Arc<NodeSigner>,
+    pub(super) installation: Option<String>,
     not_after: WallMs,
 }
 
@@ -164,6 +174,7 @@ impl NodeIdentity {
             key,
             roots: Arc::new(roots),
             signer: Arc::new(signer),
+            installation: details.installation(cluster),
             not_after: details.not_after,
         })
     }
@@ -318,6 +329,15 @@ impl CertificateDetails {
         let suffix = format!(".joined.{}", cluster_host(cluster));
         let mut names = self.names.iter();
         names.find_map(|name| name.strip_suffix(&suffix)?.strip_prefix('t')?.parse().ok())
+    }
+
+    /// The installation that it is bound to, if any.
+    pub(super) fn installation(&self, cluster: &str) -> Option<String> {
+        let suffix = format!(".installation.{}", cluster_host(cluster));
+        self.names
+            .iter()
+            .find(|name| name.ends_with(&suffix))
+            .cloned()
     }
 
     fn check_time(&self, now: WallMs) -> Result<(), IdentityError> {

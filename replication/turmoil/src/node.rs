@@ -94,6 +94,7 @@ impl Node {
             limits: Limits::from(&checked.loaded.config.http),
             tls: None,
             closing: closing(&routers.health),
+            admission: None,
             turns_away: None,
             extra_time: None,
             metrics: ServerMetrics::register(&registry)?,

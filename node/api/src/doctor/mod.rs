@@ -32,6 +32,7 @@ pub fn examine(picture: &Picture, now: i64) -> Vec<(&'static str, Outcome)> {
         ("size of datagrams", nodes::datagrams(picture)),
         ("clocks", nodes::clocks(&picture.status)),
         ("key rings", nodes::keys(picture)),
+        ("join token", nodes::check_tokens(&picture.status)),
         ("releases", nodes::versions(picture)),
         ("definitions, settings and users", nodes::alike(picture)),
         ("stored definitions and settings", nodes::documents(picture)),

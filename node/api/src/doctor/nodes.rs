@@ -420,5 +420,16 @@ pub(super) fn provider(picture: &Picture) -> Outcome {
     Outcome::bad("openid-connect", says, remedy)
 }
 
+/// Whether the next round of a token replacement is safe.
+pub(super) fn check_tokens(status: &Status) -> Outcome {
+    status.describe_tokens().map_or(Outcome::Good, |says| {
+        Outcome::bad(
+            "tokens-differ",
+            says,
+            "Give the latest token to all nodes before you run `castor token renew` again.",
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests;

@@ -13,10 +13,12 @@ pub(super) fn examine(status: &Status) -> Outcome {
         );
         finding("seed-unreachable", says, remedy(seed))
     });
-    let blocked = status.bootstrap.as_ref().and_then(|it| it.explain_block());
-    let blocked = blocked.map(|why| {
-        let remedy =
-            "Repair the link. If the other nodes are gone for good, run `castor start-alone`.";
+    let blocked = status
+        .bootstrap
+        .as_ref()
+        .and_then(|it| Some((it.explain_block()?, it.advise())));
+    let blocked = blocked.map(|(why, advice)| {
+        let remedy = format!("{advice}.");
         finding(
             "start-blocked",
             format!("{node} does not become ready: {why}."),

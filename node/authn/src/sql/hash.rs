@@ -126,6 +126,17 @@ impl ForeignHash {
 const SHA_CRYPT_PASSWORD_MAX: usize = 128;
 
 impl Verifier for ForeignHash {
+    fn memory_kib(&self) -> u64 {
+        match &self.function {
+            Function::Argon2(_, _, params) => params.m_cost().into(),
+            Function::Scrypt(params) => (u64::from(params.r()) << params.log_n()) / 8,
+            Function::Pbkdf2(..)
+            | Function::Bcrypt(_)
+            | Function::ShaCrypt(..)
+            | Function::Weak { .. } => 0,
+        }
+    }
+
     fn verify_in(&self, password: &[u8], memory: &mut Vec<Block>) -> bool {
         let mut out = Zeroizing::new(vec![0; self.expected.len()]);
         let is_computed = match &self.function {

@@ -29,6 +29,9 @@ pub const SECOND_FACTOR: &str = "second-factor";
 /// The kind of what people allow applications to learn.
 pub const CONSENT: &str = "consent";
 
+/// A rotated data key is dated this far ahead, so that all nodes have it before any encrypts with it. Milliseconds.
+pub(super) const ACTIVATION_MS: u64 = 1_000;
+
 /// The kinds of documents that are secrets.
 const SECRETS: [&str; 4] = [SAML_KEY, OIDC_KEY, SECOND_FACTOR, CONSENT];
 
@@ -115,10 +118,27 @@ impl Vault {
         ClusterKey::new(id, Zeroizing::new(rng.bytes()), now_ms)
     }
 
-    /// Seals a secret.
-    pub(super) fn seal(&self, id: &Id, plain: &str, rng: &Rng) -> Result<String, String> {
+    pub(super) fn newest_date(&self) -> Option<u64> {
+        Some(self.keys()?.current().key().created())
+    }
+
+    /// Seals a secret with the newest active key.
+    pub(super) fn seal(
+        &self,
+        id: &Id,
+        plain: &str,
+        now_ms: u64,
+        rng: &Rng,
+    ) -> Result<String, String> {
         let keys = self.keys().ok_or("this node has no key for secrets")?;
-        seal(&keys, id, plain, rng).map_err(|error| error.to_string())
+        let is_pending = |entry: &&KeyEntry| {
+            (now_ms + 1..=now_ms + 2 * ACTIVATION_MS).contains(&entry.key().created())
+        };
+        let active = keys
+            .iter()
+            .find(|entry| !is_pending(entry))
+            .and_then(|entry| ring_of(vec![key(entry)]));
+        seal(active.as_ref().unwrap_or(&keys), id, plain, rng).map_err(|error| error.to_string())
     }
 
     /// Opens a secret.
@@ -145,7 +165,7 @@ impl Vault {
 }
 
 /// The key of the cluster's ring that wraps a data key.
-fn wrapping(sealed: &str) -> Option<KeyId> {
+pub(super) fn wrapping(sealed: &str) -> Option<KeyId> {
     SealedValue::from_text(sealed)
         .ok()
         .map(|sealed| sealed.key())
@@ -162,9 +182,9 @@ fn key(entry: &KeyEntry) -> ClusterKey {
     entry.key().clone()
 }
 
-/// A ring in which the oldest key seals: the same one on all nodes that know the same.
+/// A ring that lists the newest key first. Releases before 0.3 seal with the oldest.
 fn ring_of(mut keys: Vec<ClusterKey>) -> Option<KeyRing> {
-    keys.sort_by_key(|key| (key.created(), key.id()));
+    keys.sort_by_key(|key| (std::cmp::Reverse(key.created()), key.id()));
     let mut keys = keys.into_iter();
     let ring = KeyRing::new(None, keys.next()?, None).ok()?;
     Some(ring.with_old(keys))

@@ -61,3 +61,47 @@ async fn a_new_node_does_not_wait_for_a_silent_peer_whose_documents_it_has() {
         one.documents.versions().read().digest()
     );
 }
+
+#[tokio::test]
+async fn a_stolen_data_key_opens_no_secret_from_after_the_ban() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut site = Site::new("test", 1);
+    let one = site.start("n1", folder.path()).await;
+    one.is_ready().await;
+    let two = site.start("n2", folder.path()).await;
+    two.is_ready().await;
+    until("the nodes know each other", || one.knows_another()).await;
+    let old = one
+        .documents
+        .change(put("old"), "jane")
+        .await
+        .unwrap()
+        .versions
+        .remove(0);
+    let (thief, stolen_ring) = (Vault::default(), one.cluster.handle().keyring());
+    thief.learn(one.documents.versions().read().iter(), &stolen_ring);
+
+    one.keeper
+        .ban(&NodeName::parse("n3").unwrap(), true)
+        .await
+        .unwrap();
+
+    let new = two
+        .documents
+        .change(put("new"), "jane")
+        .await
+        .unwrap()
+        .versions
+        .remove(0);
+    thief.learn(one.documents.versions().read().iter(), &stolen_ring);
+    for (version, is_stolen) in [(old, true), (new, false)] {
+        assert_eq!(
+            thief.open(version.id(), version.content().unwrap()).is_ok(),
+            is_stolen
+        );
+        assert_eq!(
+            one.documents.plain(&version).unwrap().unwrap().as_str(),
+            "PRIVATE"
+        );
+    }
+}

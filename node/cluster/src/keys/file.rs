@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use castor_proto::seal::{KeyId, KeyRing};
+use castor_proto::seal::{KeyId, KeyRing, Lineage};
 use zeroize::Zeroizing;
 
 use super::state::{Fact, State, key_id};
@@ -15,14 +15,24 @@ use castor_util::files::{self, PRIVATE};
 
 const FIRST_LINE: &str = "castor-keys-v1";
 
+/// The state folder has keys or secrets that the configured key ring does not lead to.
+#[derive(Debug, thiserror::Error)]
+#[error("{} belongs to another join token or key ring, and was left as it is. To use its signing keys, second factors and bans, \
+    restore the token or cluster.keyring_file that it was made with. To start without them, move its contents away; on \
+    Kubernetes, delete the pod and its PersistentVolumeClaim", .0.display())]
+pub struct ForeignState(std::path::PathBuf);
+
+impl ForeignState {
+    pub(super) fn of_file(path: &Path) -> Self {
+        Self(path.parent().unwrap_or(path).to_owned())
+    }
+}
+
 /// Reads the file, and puts it together with the key file that the node was set up with.
 ///
-/// A node that was set up anew, with keys that the file has never met, goes on without it: whoever replaces all keys by
-/// hand wants none of the old ones.
-///
 /// # Errors
-/// The file is there, but cannot be read.
-pub(super) fn open(path: &Path, ring: &KeyRing) -> anyhow::Result<State> {
+/// The file cannot be read, or [`ForeignState`].
+pub(super) fn open(path: &Path, ring: &KeyRing, lineage: &Lineage) -> anyhow::Result<State> {
     let fresh = State::of_ring(ring);
     let text = match read_bounded(path) {
         Ok(text) => Zeroizing::new(text),
@@ -31,8 +41,13 @@ pub(super) fn open(path: &Path, ring: &KeyRing) -> anyhow::Result<State> {
     };
     let (mut stored, origin) = parse(&text).with_context(|| path.display().to_string())?;
     let is_known = |id| origin.contains(&id) || stored.has_met(id);
-    if !ring.iter().any(|entry| is_known(entry.id())) {
-        return Ok(fresh);
+    if !ring
+        .iter()
+        .map(|entry| entry.id())
+        .chain(lineage.former_keys.iter().copied())
+        .any(is_known)
+    {
+        bail!(ForeignState::of_file(path));
     }
     // What the cluster has removed since, however long ago, stays so.
     let new = |fact: &Fact| !matches!(fact, Fact::Key(held) if origin.contains(&held.key.id()));
@@ -104,6 +119,10 @@ mod tests {
     use super::super::state::tests::held;
     use super::*;
 
+    fn open(path: &Path, ring: &KeyRing) -> anyhow::Result<State> {
+        super::open(path, ring, &Lineage::default())
+    }
+
     fn ring(id: u32) -> KeyRing {
         KeyRing::new(None, held(id, None).key, None).unwrap()
     }
@@ -142,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_were_all_replaced_by_hand_leave_nothing_of_the_old_ones() {
+    fn an_unrelated_ring_is_refused_and_a_descendant_keeps_the_state() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keys");
         let mut state = State::of_ring(&ring(1));
@@ -153,8 +172,14 @@ mod tests {
         };
         state.learn(Fact::Ban(NodeName::parse("n3").unwrap(), ban));
         write(&path, &state, &[KeyId(1)]).unwrap();
-        let new = open(&path, &ring(5)).unwrap();
-        assert_eq!((new.in_order().len(), new.banned().count()), (1, 0));
+        assert!(open(&path, &ring(5)).unwrap_err().is::<ForeignState>());
+        let later = super::open(
+            &path,
+            &ring(5),
+            &Lineage::parse("# former keys: 00000002 00000004"),
+        )
+        .unwrap();
+        assert_eq!((later.in_order().len(), later.banned().count()), (3, 1));
         assert_eq!(open(&path, &ring(1)).unwrap().in_order().len(), 2);
     }
 

@@ -8,23 +8,23 @@
 //! [`state`] has the rules, [`mod@file`] and [`notes`] carry them to the disk and to other nodes.
 
 mod file;
+mod follow;
 mod notes;
 pub mod state;
 mod stored;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use castor_proto::ids::NodeName;
-use castor_proto::seal::{ClusterKey, KeyId, KeyRing};
+use castor_proto::seal::{ClusterKey, KeyId, Lineage};
 use castor_proto::ticket::{TicketBody, TicketKind};
-use castor_replication::driver::{Handle, Notes, RequestError, state_of};
+use castor_replication::driver::{Handle, RequestError};
 use castor_replication::engine::Upgrade;
 use prometheus::{GaugeVec, Opts, Registry};
 use tokio::sync::watch;
-use tokio::time::{Instant, interval, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use zeroize::Zeroizing;
 
 use crate::documents::Documents;
@@ -33,14 +33,15 @@ use castor_util::boxed;
 use castor_util::clock::{Rng, timer_now};
 use state::{Ban, Fact, Held, State};
 
+pub use file::ForeignState;
+use stored::JoinKeys;
 pub use stored::Stored;
 
 /// How long the other nodes may take to store a change: gossip needs half a second.
 const PATIENCE: Duration = Duration::from_secs(8);
 /// How long a ban waits for nodes that may be gone.
 const SHORT_PATIENCE: Duration = Duration::from_secs(3);
-/// How often a node looks whether a key has to be made or removed.
-const REVIEW: Duration = Duration::from_secs(30);
+
 /// A key stays this much longer than the sessions that it sealed: the clocks of nodes differ.
 const MARGIN_MS: u64 = 600_000;
 
@@ -135,7 +136,8 @@ struct Inner {
     path: PathBuf,
     origin: Vec<KeyId>,
     state: Mutex<State>,
-    join: watch::Sender<Option<Arc<KeyRing>>>,
+    join: watch::Sender<Option<JoinKeys>>,
+    lineage: Lineage,
     /// Held while the state changes, until it is stored and told. True if an earlier change was not.
     unsaved: tokio::sync::Mutex<bool>,
     /// Held during a command.
@@ -190,6 +192,7 @@ impl Keeper {
             documents,
             path: stored.path,
             origin: stored.origin,
+            lineage: stored.lineage,
             state: Mutex::new(stored.state),
             join: watch::Sender::new(stored.join),
             unsaved,
@@ -209,6 +212,43 @@ impl Keeper {
         state.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// The key file for another node.
+    pub fn export(&self) -> String {
+        let mut lineage = self.0.lineage.clone();
+        lineage.former_keys.extend(&self.0.origin);
+        lineage
+            .former_keys
+            .extend(self.state().facts().filter_map(|fact| match fact {
+                Fact::Key(held) => Some(held.key.id()),
+                Fact::Removed(id, _) => Some(id),
+                Fact::Ban(..) => None,
+            }));
+        let ring = self.0.handle.keyring();
+        // The file has no place for older keys than the previous one.
+        lineage.former_keys.retain(|id| {
+            ring.get(*id)
+                .is_none_or(|entry| entry.role() == castor_proto::seal::KeyRole::Old)
+        });
+        format!("{}{lineage}", *ring.format())
+    }
+
+    /// Encrypts secrets with a new data key from now on, unless the current one is younger than `exposed_until`.
+    ///
+    /// # Errors
+    /// [`KeyChangeError::Secrets`]
+    pub async fn rotate_data_key(
+        &self,
+        exposed_until: u64,
+    ) -> Result<Option<KeyId>, KeyChangeError> {
+        let (Some(documents), Some(ring)) = (&self.0.documents, self.state().ring()) else {
+            return Ok(None);
+        };
+        documents
+            .rotate_data_key(&ring, exposed_until)
+            .await
+            .map_err(|error| KeyChangeError::Secrets(error.to_string()))
+    }
+
     /// Whether a ban refuses the certificate with which this node was last seen.
     pub fn is_refused(&self, node: &NodeName) -> bool {
         let bans = self.state().bans_of_others(self.0.handle.node());
@@ -221,11 +261,11 @@ impl Keeper {
     /// Their file cannot be read. The earlier keys stay in force.
     pub fn reload_join_keys(&self) -> anyhow::Result<()> {
         let read = stored::read_join_keys(&self.0.live.load())?;
-        let ids = stored::ids_of(read.as_deref());
+        stored::announce(self.0.handle.board(), read.as_ref());
+        let label = read.as_ref().map(JoinKeys::label);
         self.0.join.send_if_modified(|join| {
-            stored::ids_of(std::mem::replace(join, read).as_deref()) != ids
+            std::mem::replace(join, read).as_ref().map(JoinKeys::label) != label
         });
-        self.0.handle.board().set_join_keys(ids);
         Ok(())
     }
 
@@ -365,7 +405,13 @@ impl Keeper {
             Some(Some(_)) if !force && !self.is_outlived(&state, id) => {
                 return Err(KeyChangeError::InUse(self.needed_until(&state, Some(id))));
             }
-            Some(_) => self.forget(id).await?,
+            Some(_) => {
+                // Whoever has this key could open every data key that it ever wrapped.
+                if let Some(until) = state.sealed_until(id).filter(|_| force) {
+                    self.rotate_data_key(until).await?;
+                }
+                self.forget(id).await?;
+            }
         }
         let is_gone = |fact: &Fact| matches!(fact, Fact::Removed(removed, _) if *removed == id);
         self.until_all_have(PATIENCE, is_gone).await
@@ -478,8 +524,11 @@ impl Keeper {
         let key = self.make().await?;
         let is_it = |fact: &Fact| matches!(fact, Fact::Key(held) if held.key.id() == key);
         let _ = self.until_all_have(SHORT_PATIENCE, is_it).await;
-        self.use_key(key, SHORT_PATIENCE).await?;
-        Ok(Some(key))
+        let used = self.use_key(key, SHORT_PATIENCE).await;
+        if matches!(used, Ok(()) | Err(KeyChangeError::Missing(_))) {
+            self.rotate_data_key(u64::MAX).await?;
+        }
+        used.map(|()| Some(key))
     }
 
     /// Changes the state: stores it, and only then tells the others.
@@ -539,7 +588,11 @@ impl Keeper {
             created.set(held.key.created() as f64 / 1_000.0);
         }
         let (board, rng) = (self.0.handle.board(), &self.0.rng);
-        let for_joining = notes::write_for_joining(state, self.0.join.borrow().as_deref(), rng);
+        let for_joining = notes::write_for_joining(
+            state,
+            self.0.join.borrow().as_ref().map(|join| &*join.ring),
+            rng,
+        );
         let published = board.publish(notes::PART, &notes::write(state, rng));
         if let Err(error) = published.and_then(|()| board.publish(notes::JOIN_PART, &for_joining)) {
             tracing::error!(%error, "cannot announce the keys to the other nodes");
@@ -572,90 +625,6 @@ impl Keeper {
             if !matches!(timeout_at(end, others.changed()).await, Ok(Ok(()))) {
                 return Err(KeyChangeError::Missing(missing));
             }
-        }
-    }
-
-    /// Takes in what the others tell, and looks after the age of the keys.
-    async fn follow(self) {
-        let mut others = self.0.handle.board().others();
-        let mut review = interval(REVIEW);
-        let mut join_keys = self.0.join.subscribe();
-        loop {
-            let is_due = tokio::select! {
-                heard = others.changed() => match heard {
-                    Ok(()) => false,
-                    Err(_) => return,
-                },
-                _ = review.tick() => true,
-                _ = join_keys.changed() => {
-                    // Keys that are not stored yet are published when they are.
-                    let unsaved = self.0.unsaved.lock().await;
-                    if !*unsaved {
-                        self.publish(&self.state());
-                    }
-                    false
-                }
-            };
-            // Also at a review: the disk may have refused it before.
-            let told: BTreeMap<NodeName, Notes> = others.borrow_and_update().clone();
-            let now = self.0.handle.date_now();
-            // A failure is logged, and the others notice it.
-            let _ = self.change(|state| self.learn(state, &told, now)).await;
-            if is_due {
-                self.review().await;
-            }
-        }
-    }
-
-    fn learn(&self, state: &mut State, told: &BTreeMap<NodeName, Notes>, now: u64) -> bool {
-        let join = self.0.join.borrow().clone();
-        let has_joined = join.is_some_and(|join| notes::learn_by_join_key(state, told, &join, now));
-        notes::learn(state, told, now) || has_joined
-    }
-
-    /// Makes a new key when the present one is too old, and removes those that are not needed. One node does it for all:
-    /// the ready one whose name comes first, while all members are ready.
-    async fn review(&self) {
-        // Another node may have wrapped them with a key that is gone here.
-        let state = self.state();
-        let is_gone = |id| state.get(id).is_none();
-        let _ = self.wrap_secrets(&state, is_gone).await;
-        let Ok(status) = self.0.handle.status().await else {
-            return;
-        };
-        let own = self.0.handle.node();
-        let mut peers = status.peers.iter();
-        let is_first = self.0.handle.readiness() == castor_replication::driver::Readiness::Ready
-            && peers.all(|peer| {
-                own < &peer.node && peer.link && state_of(peer.phase, peer.there) == "ready"
-            });
-        let Ok(_command) = self.0.command.try_lock() else {
-            return;
-        };
-        if !is_first || status.upgrade == Upgrade::Open {
-            return;
-        }
-        let limit = self.0.live.load().cluster.rotate_keys_after;
-        let made = self.state().current().map(|held| held.key.created());
-        let age = made.map(|made| self.0.handle.date_now().saturating_sub(made));
-        let is_due = limit
-            .zip(age)
-            .is_some_and(|(limit, age)| age > limit.as_millis());
-        let done = async {
-            if is_due {
-                let key = self.install_within(PATIENCE).await?;
-                self.use_key(key, PATIENCE).await?;
-                tracing::info!(%key, "rotated the cluster key, because it reached the age in \
-                     cluster.rotate_keys_after");
-            }
-            let removed = self.tidy().await?;
-            for key in removed {
-                tracing::info!(%key, "removed a cluster key that is no longer needed");
-            }
-            Ok::<(), KeyChangeError>(())
-        };
-        if let Err(error) = done.await {
-            tracing::warn!(%error, "the cluster keys were not changed; will retry");
         }
     }
 }

@@ -7,12 +7,13 @@ use anyhow::Context as _;
 use castor_config::Config;
 use castor_config::source::read_bounded;
 use castor_proto::ids::NodeName;
-use castor_proto::seal::{KeyEntry, KeyId, KeyRing};
+use castor_proto::seal::{KeyEntry, KeyId, KeyRing, Lineage};
 use castor_replication::driver::Board;
 use zeroize::Zeroizing;
 
-use super::file;
+use super::file::{self, ForeignState};
 use super::state::State;
+use crate::documents;
 
 /// What a node was started with, read from its disk.
 #[derive(Clone, Debug)]
@@ -21,7 +22,8 @@ pub struct Stored {
     /// The keys that the node was set up with.
     pub(super) origin: Vec<KeyId>,
     pub(super) state: State,
-    pub(super) join: Option<Arc<KeyRing>>,
+    pub(super) join: Option<JoinKeys>,
+    pub(super) lineage: Lineage,
     ring: Arc<KeyRing>,
 }
 
@@ -30,9 +32,9 @@ impl Stored {
     ///
     /// # Errors
     /// A file is there, but cannot be read.
-    pub fn open(config: &Config, ring: &KeyRing) -> anyhow::Result<Self> {
+    pub fn open(config: &Config, ring: &KeyRing, lineage: &Lineage) -> anyhow::Result<Self> {
         let path = config.node.state_folder.join("keys");
-        let state = file::open(&path, ring)?;
+        let state = file::open(&path, ring, lineage)?;
         let origin = ring.iter().map(KeyEntry::id).collect();
         let ring = state.ring().context("no key is in use")?;
         let join = read_join_keys(config)?;
@@ -41,14 +43,28 @@ impl Stored {
             origin,
             state,
             join,
+            lineage: lineage.clone(),
             ring: Arc::new(ring),
         })
+    }
+
+    /// Adopts a folder without the file `keys`, as releases before 0.3 left it, only if its secrets are of this ring.
+    ///
+    /// # Errors
+    /// [`ForeignState`]
+    pub fn check_documents(&self, documents: &documents::Stored) -> Result<(), ForeignState> {
+        let wrapping = documents.wrapping_keys();
+        let is_own = |id: &KeyId| self.state.has_met(*id) || self.lineage.former_keys.contains(id);
+        match self.path.exists() || wrapping.is_empty() || wrapping.iter().any(is_own) {
+            true => Ok(()),
+            false => Err(ForeignState::of_file(&self.path)),
+        }
     }
 
     /// Tells the network whom to admit. Call it before any peer can connect.
     pub fn set_admission(&self, board: &Board, own: &NodeName) {
         board.set_banned(self.state.bans_of_others(own));
-        board.set_join_keys(ids_of(self.join.as_deref()));
+        announce(board, self.join.as_ref());
     }
 
     /// Whether the ring is that of a token that is being replaced. The state must then be written even if nothing changes: the last
@@ -64,19 +80,44 @@ impl Stored {
 }
 
 /// The join keys that `castor join` has written; `None` on a node that knows no token.
-pub(super) fn read_join_keys(config: &Config) -> anyhow::Result<Option<Arc<KeyRing>>> {
+pub(super) fn read_join_keys(config: &Config) -> anyhow::Result<Option<JoinKeys>> {
     let path = config.cluster.join_keyring_file();
     let remedy = || format!("{}; `castor join` writes this file", path.display());
     let text = match read_bounded(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         read => Zeroizing::new(read.with_context(remedy)?),
     };
-    Ok(Some(Arc::new(KeyRing::parse(&text).with_context(remedy)?)))
+    Ok(Some(JoinKeys {
+        ring: Arc::new(KeyRing::parse(&text).with_context(remedy)?),
+        round: Lineage::parse(&text).token_round,
+    }))
 }
 
-pub(super) fn ids_of(ring: Option<&KeyRing>) -> Vec<KeyId> {
-    ring.into_iter()
-        .flat_map(KeyRing::iter)
-        .map(KeyEntry::id)
-        .collect()
+/// The join keys of a token.
+#[derive(Clone, Debug)]
+pub(super) struct JoinKeys {
+    pub(super) ring: Arc<KeyRing>,
+    pub(super) round: Option<u8>,
+}
+
+impl JoinKeys {
+    /// Identifies the token, and shows no secret.
+    pub(super) fn label(&self) -> String {
+        let id = self.ring.current().id();
+        match self.round {
+            Some(round) => format!("{id} (round {round})"),
+            None if self.ring.iter().count() > 1 => format!("{id} (being replaced)"),
+            None => id.to_string(),
+        }
+    }
+}
+
+pub(super) fn announce(board: &Board, join: Option<&JoinKeys>) {
+    board.set_join_keys(
+        join.iter()
+            .flat_map(|join| join.ring.iter())
+            .map(KeyEntry::id)
+            .collect(),
+    );
+    board.set_token(join.map(JoinKeys::label));
 }

@@ -2,6 +2,8 @@
 
 use castor_documents::{Id, Version};
 
+use castor_proto::seal::KeyRing;
+
 use super::*;
 use crate::documents::{Change, Restore, SAML_KEY, Seen, shown_version};
 use crate::testing::{Node, Site, until};

@@ -1,7 +1,7 @@
 //! The codes of all findings. The comment above a code is its section in docs/reference/doctor.md, which is generated from this file.
 
 /// A code never changes its meaning, because operators accept findings by it.
-pub(super) const CODES: [&str; 50] = [
+pub(super) const CODES: [&str; 51] = [
     // A certificate has expired, or expires within 14 days. A node with an expired certificate cannot connect to its peers:
     // [renew it](../operating/keys.md). The check also covers the last certificate of an external SAML IdP, and
     // [Castor's own certificate for that IdP](../operating/upstream.md#saml-2).
@@ -154,19 +154,14 @@ pub(super) const CODES: [&str; 50] = [
     // sign new certificates, so after a compromise you must [replace the token](../operating/keys.md#replace-the-join-token) as well as
     // ban the node. To avoid this, run `castor join` in a separate container.
     "token-readable",
+    // The nodes are in different rounds of a [token replacement](../operating/keys.md#replace-the-join-token). The next round would
+    // lock some of them out.
+    "tokens-differ",
     // At most half of the nodes in `factors.voters` are running, or the list has a wrong name. TOTP codes and passkeys fail until the
     // quorum is back, unless you [allow them without it](../concepts/availability.md#the-mfa-quorum-is-lost).
     //
-    // If the voters are permanently lost, give the remaining nodes a new list. This needs no restart, so no user is logged out.
-    //
-    // 1. Make sure that the lost nodes stay off. With their old list, they would accept codes that have already been used at the other
-    //    nodes.
-    // 2. Put the list from the finding in `castor.toml` on every running node, and run `systemctl reload castor` there. The nodes vote
-    //    after a minute.
-    // 3. Give any replacement host the new list, too. Then [add voters one at a time](../operating/factors.md#the-mfa-quorum).
+    // If the voters are permanently lost, [recover the list](../operating/cluster.md#recovering-from-a-lost-majority).
     "too-few-voters",
-    // The voters in force are not `factors.voters` on every node, so a rollback to a release before 0.3 is unsafe.
-    "voters-differ",
     // All nodes run the new release, and a rollback is still possible. Run `castor upgrade finish` to
     // [complete the upgrade](../operating/cluster.md#rolling-upgrade).
     "upgrade-open",
@@ -197,4 +192,7 @@ pub(super) const CODES: [&str; 50] = [
     // The nodes run different releases. This is expected only during a [rolling upgrade](../operating/cluster.md#rolling-upgrade). Upgrade
     // the remaining nodes.
     "versions-differ",
+    // The voters in force are not `factors.voters` on every node, so a rollback to a release before 0.3 is unsafe. See
+    // [Changing the voters](../operating/cluster.md#changing-the-voters).
+    "voters-differ",
 ];

@@ -90,17 +90,83 @@ async fn examine(picture: &Picture) -> Vec<(&'static str, Outcome)> {
     let installed = doctor::installed(&picture.status, VERSION, revision());
     checks.push(("installed binary", installed));
     checks.extend(examine_front(picture, now).await);
+    if std::env::var_os(KUBERNETES_VARIABLE).is_some() {
+        advise_for_pods(&mut checks);
+    }
     checks
+}
+
+fn list_findings<'a>(
+    checks: &'a mut [(&'static str, Outcome)],
+) -> impl Iterator<Item = &'a mut doctor::Finding> {
+    checks.iter_mut().flat_map(|(_, outcome)| match outcome {
+        Outcome::Bad(findings) => findings.as_mut_slice(),
+        Outcome::Good | Outcome::Untested(_) => &mut [],
+    })
+}
+
+/// A pod has no plan, no service manager and no writable configuration.
+fn advise_for_pods(checks: &mut [(&'static str, Outcome)]) {
+    const REMEDIES: [(&[&str], &str); 11] = [
+        (
+            &["certificate-ends"],
+            "`kubectl rollout restart` renews the pods' certificates, and a replacement of the token renews their CA. For HTTPS, renew the Secret in `tlsSecret`.",
+        ),
+        (
+            &["client-address", "sign-in-address"],
+            "Put the addresses of the ingress controller into `trustedProxies`. It must see the client's address, and send it in `X-Forwarded-For`.",
+        ),
+        (
+            &["request-id"],
+            "Set `requestIdHeader` only if the ingress controller overwrites that header in every request.",
+        ),
+        (
+            &["long-address"],
+            "Let the ingress controller accept URLs and response headers of 32 KiB: see docs/operating/kubernetes.md#the-ingress-controller.",
+        ),
+        (
+            &["public-address"],
+            "Correct `publicUrl` in the chart's values.",
+        ),
+        (
+            &["receive-buffer"],
+            "Set `net.core.rmem_max` and `net.core.wmem_max` to 4194304 on the worker nodes, and restart the pods. A pod cannot set them.",
+        ),
+        (
+            &["file-limit"],
+            "Raise the container runtime's limit on open files, or lower `http.max_connections` in `settings`.",
+        ),
+        (
+            &["node-down"],
+            "See `kubectl describe pod` and `kubectl logs --previous`. If the pod was removed on purpose, run `castor members remove`.",
+        ),
+        (
+            &["definitions-differ", "users-differ"],
+            "Kubernetes takes up to two minutes to update a mounted Secret or ConfigMap. If the difference stays, see `kubectl rollout status`.",
+        ),
+        (
+            &["settings-differ", "versions-differ", "tokens-differ"],
+            "Wait for `kubectl rollout status`. If no update is running, run `kubectl rollout restart`.",
+        ),
+        (
+            &["state-ephemeral"],
+            "Install the release with `persistence.enabled: true`.",
+        ),
+    ];
+    for finding in list_findings(checks) {
+        if let Some((_, remedy)) = REMEDIES
+            .iter()
+            .find(|(codes, _)| codes.contains(&finding.code))
+        {
+            (*remedy).clone_into(&mut finding.remedy);
+        }
+    }
 }
 
 /// Adds to the number of the mistakes on the asked node what they are. Of other nodes only the number is known here.
 fn name_mistakes(checks: &mut [(&'static str, Outcome)], status: &Status) {
     let lines = status.degraded.as_deref().unwrap_or_default();
-    let findings = checks.iter_mut().flat_map(|(_, outcome)| match outcome {
-        Outcome::Bad(findings) => findings.as_mut_slice(),
-        Outcome::Good | Outcome::Untested(_) => &mut [],
-    });
-    for finding in findings.filter(|one| one.code == "file-mistake") {
+    for finding in list_findings(checks).filter(|one| one.code == "file-mistake") {
         if finding.says.split(' ').next() == Some(&status.node) && !lines.is_empty() {
             finding.says = format!("{} {}", finding.says, lines.join("; "));
         }

@@ -15,6 +15,8 @@ use toml_edit::{DocumentMut, Item, Table, Value};
 
 use super::make_folder;
 use castor_config::{self as config, Config, Sources};
+use castor_proto::ids::NodeName;
+use castor_proto::voters::VoterSet;
 use castor_services::file::definitions;
 use castor_util::files::{self, PRIVATE};
 
@@ -298,6 +300,20 @@ pub(super) fn take_over(
         format!("{path} is not in the archives: copy it from {node} to each host that needs it")
     }));
     Ok(notes)
+}
+
+impl Common {
+    /// The exporting node's `factors.voters`.
+    pub(super) fn voters(&self) -> Option<VoterSet> {
+        let settings: toml::Table = self.settings.parse().ok()?;
+        settings
+            .get("factors")?
+            .get("voters")?
+            .as_array()?
+            .iter()
+            .map(|name| NodeName::parse(name.as_str()?).ok())
+            .collect()
+    }
 }
 
 /// Makes the files in `folder` exactly these.

@@ -8,9 +8,16 @@ sums=/etc/castor/.installed
 # With keys from another CA, this node would leave its cluster and serve logins from an empty one. During a CA rotation,
 # the new file also contains the old CA. The last line of a certificate identifies it.
 authority=/etc/castor/pki/ca.pem
-if [ "$replace" = no ] && [ -e "$authority" ] && ! grep -qxF -e "$(grep -v -e '^-' "$authority" | tail -n 1)" pki/ca.pem; then
-  fail "this host belongs to a cluster with another CA. Copy that cluster's setup folder next to the plan and write the \
+if [ -e "$authority" ] && ! grep -qxF -e "$(grep -v -e '^-' "$authority" | tail -n 1)" pki/ca.pem; then
+  [ "$replace" != no ] || fail "this host belongs to a cluster with another CA. Copy that cluster's setup folder next to the plan and write the \
 archives again. To move the host to the new cluster, run install --replace"
+  # A node refuses the state of another cluster. Keep it, because it may be the last copy.
+  systemctl stop castor 2>/dev/null || true
+  if [ -d /var/lib/castor ]; then
+    aside=$(mktemp -d /var/lib/castor/replaced.XXXXXX)
+    find /var/lib/castor -mindepth 1 -maxdepth 1 ! -name 'replaced.*' ! -name lost+found -exec mv -t "$aside" {} +
+    echo "moved the state of the old cluster to $aside"
+  fi
 fi
 
 # Install the listed files, not the whole folder: an earlier archive may have been unpacked here, too.

@@ -12,6 +12,7 @@ mod common;
 mod plan;
 pub mod secrets;
 pub mod texts;
+mod voters;
 mod write;
 
 use std::path::{Path, PathBuf};
@@ -184,6 +185,7 @@ fn describe(written: &Written) -> String {
     for path in &written.made {
         out.push_str(&format!("created {}\n", path.display()));
     }
+    out.push_str(&format!("MFA voters: {}\n", written.voters.join(", ")));
     for note in &written.notes {
         out.push_str(&format!("{note}\n"));
     }

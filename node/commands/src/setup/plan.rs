@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use castor_proto::ids::{NodeName, ZoneName};
 use castor_proto::limits::NODES_MAX;
+use castor_proto::voters::VoterSet;
 use toml::{Table, Value};
 
 use super::secrets::{self, Identity};
@@ -30,6 +31,8 @@ pub(super) struct Plan {
     pub(super) user: String,
     pub(super) monitoring: Vec<String>,
     pub(super) accept_mfa_without_quorum: bool,
+    /// `None` to have them chosen.
+    pub(super) voters: Option<VoterSet>,
     /// Hosts of proxies that share `public_url`.
     pub(super) proxies: Vec<IpAddr>,
     /// The certificate that people see; `None` to have one made.
@@ -126,7 +129,7 @@ impl Reader {
             let plain = !text.is_empty() && text.len() <= 256 && !text.contains(char::is_control);
             plain.then(|| text.to_owned())
         });
-        let monitoring = self.monitoring();
+        let (monitoring, voters) = (self.monitoring(), self.voters());
         let accept_mfa_without_quorum = self.flag("accept_mfa_without_quorum");
         let mut proxy = match self.table.remove("proxy") {
             Some(Value::Table(table)) => Self {
@@ -155,11 +158,25 @@ impl Reader {
             user: user?,
             monitoring,
             accept_mfa_without_quorum,
+            voters,
             proxies: proxies?,
             front,
             nodes,
             zones,
         })
+    }
+
+    fn voters(&mut self) -> Option<VoterSet> {
+        let names = Vec::<NodeName>::from_toml(&self.table.remove("voters")?, Path::new(""));
+        let voters = names
+            .ok()
+            .map(VoterSet::from_iter)
+            .filter(VoterSet::is_valid);
+        if voters.is_none() {
+            self.problems
+                .push("voters: expected a list of one to five node names".to_owned());
+        }
+        voters
     }
 
     /// The value of a key that must be there.

@@ -43,10 +43,9 @@ pub struct NodeText {
     pub more: String,
 }
 
-/// The nodes that decide whether a one-time code was used before. Two could not do without each other.
-pub fn voters(nodes: impl ExactSizeIterator<Item = String>) -> Vec<String> {
-    let wanted = if nodes.len() < 3 { 1 } else { 3 };
-    nodes.take(wanted).collect()
+/// How many of these nodes are voters. Two could not do without each other.
+pub fn count_voters(nodes: usize) -> usize {
+    if nodes < 3 { 1 } else { 3 }
 }
 
 /// What nginx's configuration depends on; what is empty is left out.

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use castor_proto::ids::NodeName;
+use castor_proto::voters::VoterSet;
 use castor_replication::driver::pki::Authority;
 use serde::Serialize;
 use serde_json::json;
@@ -19,7 +20,7 @@ use super::common::{self, Common};
 use super::plan::Plan;
 use super::secrets::{self, AUTHORITY_DAYS, BROWSER_DAYS, Identity, NODE_DAYS, Term};
 use super::texts::{self, NginxText, NodeText, REQUEST_ID_HEADER};
-use super::{make_folder, random_password};
+use super::{make_folder, random_password, voters};
 use castor_authn::password;
 use castor_services::file::{LAST, ServiceFolder, definitions};
 use castor_url::Url;
@@ -75,6 +76,7 @@ pub(super) struct Written {
     /// What was not made, and why.
     pub(super) notes: Vec<String>,
     pub(super) hosts: Vec<Host>,
+    pub(super) voters: Vec<String>,
     pub(super) public_url: String,
     /// The first user, when it was made in this run.
     pub(super) user: Option<String>,
@@ -111,8 +113,13 @@ impl Folder<'_> {
         from: Option<&Common>,
     ) -> anyhow::Result<Written> {
         make_folder(self.dir)?;
-        let mut notes = from.map_or(Ok(Vec::new()), |common| self.take_over(common))?;
+        let previous = from
+            .and_then(Common::voters)
+            .map_or_else(|| voters::read_previous(&self.authority()), Ok)?;
+        let voters = voters::choose(self.plan, &previous);
+        let mut notes = from.map_or(Ok(Vec::new()), |common| self.take_over(common, &voters))?;
         let mut made = self.secrets()?;
+        notes.extend(voters::record(&self.authority(), &previous, &voters)?);
         notes.extend(self.services(&mut made)?);
         let settings = self.dir.join(common::SETTINGS);
         if !settings.exists() {
@@ -122,7 +129,7 @@ impl Folder<'_> {
         let users = self.users(password)?;
         let mut hosts = Vec::new();
         for (name, address) in &self.plan.nodes {
-            let bytes = self.node(name, *address, program, &users.text)?;
+            let bytes = self.node(name, *address, &voters, program, &users.text)?;
             hosts.push(self.host(name.as_str(), *address, &bytes)?);
         }
         let proxy = self.proxy()?;
@@ -140,6 +147,7 @@ impl Folder<'_> {
             made,
             notes,
             hosts,
+            voters: voters.iter().map(ToString::to_string).collect(),
             public_url: self.plan.public_url.0.clone(),
             user: users.are_new.then(|| self.plan.user.clone()),
             password: users.password,
@@ -147,14 +155,14 @@ impl Folder<'_> {
     }
 
     /// Takes over what a running node gave out.
-    fn take_over(&self, common: &Common) -> anyhow::Result<Vec<String>> {
+    fn take_over(&self, common: &Common, voters: &VoterSet) -> anyhow::Result<Vec<String>> {
         let mut nodes = self.plan.nodes.iter();
         let node = nodes.find(|(name, _)| name.as_str() == common.node);
         // One that has left the plan had the same settings of the plan as any other.
         let Some((name, address)) = node.or(self.plan.nodes.first_key_value()) else {
             return Ok(Vec::new());
         };
-        let planned = configuration(self.plan, name, *address).render()?;
+        let planned = configuration(self.plan, voters, name, *address).render()?;
         common::take_over(common, self.dir, &self.plan.name, &planned)
     }
 
@@ -329,6 +337,7 @@ impl Folder<'_> {
         &self,
         name: &NodeName,
         address: IpAddr,
+        voters: &VoterSet,
         program: &[u8],
         users: &[u8],
     ) -> anyhow::Result<Vec<u8>> {
@@ -343,7 +352,7 @@ impl Folder<'_> {
         archive.file("castor.service", UNIT.as_bytes())?;
         archive.file("60-castor.conf", SYSCTL.as_bytes())?;
         let settings = std::fs::read_to_string(self.dir.join(common::SETTINGS))?;
-        let own = configuration(self.plan, name, address).render()?;
+        let own = configuration(self.plan, voters, name, address).render()?;
         archive.file("castor.toml", common::merge(&own, &settings)?.as_bytes())?;
         let authority = self.authority();
         let own = authority.join(name.as_str());
@@ -433,7 +442,7 @@ fn install(name: &str, what: &str, own: &str) -> anyhow::Result<String> {
 
 /// One node's configuration: what differs between nodes, and what the plan says. A key that is missing has its default, or
 /// what the cluster sets for all nodes.
-fn configuration(plan: &Plan, name: &NodeName, address: IpAddr) -> NodeText {
+fn configuration(plan: &Plan, voters: &VoterSet, name: &NodeName, address: IpAddr) -> NodeText {
     let at = |address: IpAddr, port| SocketAddr::new(address, port).to_string();
     // Where others may read, the node itself still reads over loopback.
     let any = if address.is_ipv4() { "0.0.0.0" } else { "[::]" };
@@ -472,7 +481,7 @@ fn configuration(plan: &Plan, name: &NodeName, address: IpAddr) -> NodeText {
             .values()
             .map(|node| at(*node, CLUSTER_PORT))
             .collect(),
-        voters: texts::voters(plan.nodes.keys().map(ToString::to_string)),
+        voters: voters.iter().map(ToString::to_string).collect(),
         accept_without_quorum: plan.accept_mfa_without_quorum,
         audit: "/var/log/castor/audit.log".to_owned(),
         more: String::new(),

@@ -125,11 +125,16 @@ impl Token {
     }
 
     /// The certificate and key of a node.
-    pub(super) fn credential_for(&self, node: &NodeName, now: u64) -> anyhow::Result<Credential> {
+    pub(super) fn credential_for(
+        &self,
+        node: &NodeName,
+        installation: Option<&str>,
+        now: u64,
+    ) -> anyhow::Result<Credential> {
         match &self.identity {
             Identity::Signer { ca, .. } => {
                 let ca = Authority::from_pem(&self.cluster, &ca.certificate, &ca.key)?;
-                Ok(ca.issue_joined(node, now, NODE_DAYS)?.into())
+                Ok(ca.issue_joined(node, installation, now, NODE_DAYS)?.into())
             }
             Identity::Node { name, credential } if name == node.as_str() => Ok(credential.clone()),
             Identity::Node { name, .. } => Err(TokenError::ForOneNode(name.clone()).into()),

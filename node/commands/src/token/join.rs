@@ -47,6 +47,10 @@ pub(crate) struct JoinArgs {
     /// Refuses a token of a cluster with another name.
     #[arg(long, value_name = "NAME", env = "CASTOR_CLUSTER__NAME")]
     cluster: Option<String>,
+    /// Keeps clusters apart that share a signing token: nodes with different names refuse each other. A node without a name
+    /// links with all.
+    #[arg(long, value_name = "NAME", env = "CASTOR_INSTALLATION")]
+    installation: Option<String>,
     /// Directory for the certificates and keys.
     #[arg(long, value_name = "DIR", default_value = "/etc/castor/pki")]
     dir: PathBuf,
@@ -165,7 +169,14 @@ fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, V
     if args.trust_only {
         return Ok((node, planned));
     }
-    let (credential, trusted) = (token.credential_for(&node, now)?, token.trusted().concat());
+    let (credential, trusted) = (
+        token.credential_for(
+            &node,
+            args.installation.as_deref().filter(|name| !name.is_empty()),
+            now,
+        )?,
+        token.trusted().concat(),
+    );
     let pem = IdentityPem {
         certificate: credential.certificate.as_bytes(),
         key: credential.key.as_bytes(),
@@ -173,7 +184,7 @@ fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, V
     };
     NodeIdentity::from_pem(&pem, &token.cluster, &node, now)
         .context("the token gives no usable certificate")?;
-    // The stored keys descend from the ring that the node has. With another ring, its next start would discard them.
+    // The stored keys descend from the ring that the node has. With another ring, its next start could refuse them.
     if args.force || !args.dir.join("keyring").exists() {
         planned.push(file("keyring", token.keyring.clone(), true));
     }

@@ -1,4 +1,4 @@
-//! `castor token new|renew` and `castor join`: a host becomes a node from one line of text.
+//! `castor token new|update|renew` and `castor join`: a host becomes a node from one line of text.
 //!
 //! A token has a CA with its key, and a join key. `castor join` signs the host's certificate with the CA, and keeps no signing key.
 //! The join key opens the cluster's current key ring, so a token does not go stale. None of this needs a network or a running node.
@@ -19,7 +19,7 @@ use castor_config::types::HostPort;
 use castor_config::value::Value as _;
 use castor_config::{JOIN_CA, JOIN_KEYRING};
 use castor_proto::ids::NodeName;
-use castor_proto::seal::{KeyRing, KeyRole};
+use castor_proto::seal::{KeyRing, KeyRole, Lineage};
 use castor_replication::driver::pki::Authority;
 use castor_util::clock::{Clock, Rng};
 use castor_util::files::{self, PRIVATE, PUBLIC};
@@ -56,6 +56,13 @@ enum TokenCommand {
         sessions. With --dir, run `castor join --trust-only` on each existing node before the \
         first host joins.")]
     New(NewArgs),
+    /// Prints the same token with other files or seeds. Its keys stay, so the nodes need no change.
+    #[command(
+        after_help = "Example:\n  castor token update --files common --seed 10.0.0.2:8445 < token > next && mv next token\n\n\
+        Run it whenever the users file, the settings, the voters or the seeds change. Hosts that have already joined keep their \
+        files, and the old token still works."
+    )]
+    Update(UpdateArgs),
     /// Prints the next of the three tokens that replace a token without logging anybody out.
     #[command(
         after_help = "Example:\n  castor token renew --token-file token > token.1\n\n\
@@ -99,6 +106,23 @@ struct NewArgs {
     files: Option<PathBuf>,
 }
 
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
+struct UpdateArgs {
+    /// File with the current token, or - for standard input.
+    #[arg(long, value_name = "FILE", default_value = "-")]
+    token_file: PathBuf,
+    /// Replaces all seeds. Can be repeated.
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_seed, group = "changes")]
+    seed: Vec<String>,
+    /// Replaces all files with those in this directory.
+    #[arg(long, value_name = "DIR", group = "changes")]
+    files: Option<PathBuf>,
+    /// Takes the cluster's CA certificates from ca.pem in this directory, in each round of their replacement.
+    #[arg(long, value_name = "DIR", group = "changes")]
+    dir: Option<PathBuf>,
+}
+
 fn parse_seed(text: &str) -> Result<String, String> {
     let seed = HostPort::from_toml(&text.into(), Path::new(""));
     seed.map(|seed| seed.to_string())
@@ -109,6 +133,7 @@ pub(super) fn run(args: &TokenArgs) -> Done {
     let (now, rng) = (Clock::system().wall_ms(), Rng::system());
     let token = match &args.command {
         TokenCommand::New(args) => create(args, now, &rng)?,
+        TokenCommand::Update(args) => update(args)?,
         TokenCommand::Renew { token_file } => {
             let (token, next_step) = renew(read_without_secrets(token_file)?, now, &rng)?;
             say(next_step);
@@ -119,20 +144,18 @@ pub(super) fn run(args: &TokenArgs) -> Done {
 }
 
 fn create(args: &NewArgs, now: u64, rng: &Rng) -> Result<Token, Failure> {
-    let files = args.files.as_deref().map(read_files).transpose();
-    let files = files.map_err(|error| Failure::Usage(format!("{error:#}")))?;
-    let refuse = |file: secrets::SecretFile| Failure::Usage(file.to_string());
+    let files = read_given_files(args.files.as_deref())?;
     if let (Some(dir), Some(files)) = (&args.dir, &files) {
         // A refusal must come before the token is recorded in the directory.
         let (_, cas, _) = read_cluster(dir)?;
-        secrets::check_files(files, &cas).map_err(refuse)?;
+        secrets::check_files(files, &cas)?;
     }
-    let mut token = match (&args.dir, &args.token_file, &args.node) {
+    let token = match (&args.dir, &args.token_file, &args.node) {
         (Some(dir), _, Some(node)) => create_for_node(dir, node, now)?,
         (Some(dir), _, None) => create_for_existing(dir, now, rng)?,
         (None, Some(file), Some(node)) => {
             let token = read(file)?;
-            let (name, credential) = (node.to_string(), token.credential_for(node, now)?);
+            let (name, credential) = (node.to_string(), token.credential_for(node, None, now)?);
             Token {
                 identity: Identity::Node { name, credential },
                 ..token
@@ -143,11 +166,47 @@ fn create(args: &NewArgs, now: u64, rng: &Rng) -> Result<Token, Failure> {
             token.map_err(|error| Failure::Usage(error.to_string()))?
         }
     };
-    if !args.seed.is_empty() {
-        token.seeds.clone_from(&args.seed);
+    set_contents(token, &args.seed, files)
+}
+
+fn update(args: &UpdateArgs) -> Result<Token, Failure> {
+    let mut token = read_without_secrets(&args.token_file)?;
+    if let Some(dir) = &args.dir {
+        let (cluster, cas, _) = read_cluster(dir)?;
+        if cluster != token.cluster {
+            return Err(Failure::Usage(format!(
+                "{} is of the cluster {cluster}, and the token is for {}",
+                dir.display(),
+                token.cluster
+            )));
+        }
+        token.cluster_cas = cas;
+    }
+    set_contents(token, &args.seed, read_given_files(args.files.as_deref())?)
+}
+
+fn read_given_files(dir: Option<&Path>) -> Result<Option<BTreeMap<String, String>>, Failure> {
+    dir.map(read_files)
+        .transpose()
+        .map_err(|error| Failure::Usage(format!("{error:#}")))
+}
+
+impl From<secrets::SecretFile> for Failure {
+    fn from(file: secrets::SecretFile) -> Self {
+        Self::Usage(file.to_string())
+    }
+}
+
+fn set_contents(
+    mut token: Token,
+    seeds: &[String],
+    files: Option<BTreeMap<String, String>>,
+) -> Result<Token, Failure> {
+    if !seeds.is_empty() {
+        token.seeds = seeds.to_vec();
     }
     token.files = files.unwrap_or(token.files);
-    secrets::check_files(&token.files, &token.trusted()).map_err(refuse)?;
+    secrets::check_files(&token.files, &token.trusted())?;
     Ok(token)
 }
 
@@ -178,7 +237,7 @@ fn create_for_existing(dir: &Path, now: u64, rng: &Rng) -> anyhow::Result<Token>
     let (cluster, cluster_cas, keyring) = read_cluster(dir)?;
     if dir.join(JOIN_KEYRING).exists() {
         return Err(anyhow!(
-            "this cluster already has a token; `castor token renew` replaces it. If it was never used, remove {} and {JOIN_CA}",
+            "this cluster already has a token; `castor token update` changes its files, and `castor token renew` replaces it. If it was never used, remove {} and {JOIN_CA}",
             dir.join(JOIN_KEYRING).display()
         ));
     }
@@ -200,7 +259,7 @@ fn create_for_existing(dir: &Path, now: u64, rng: &Rng) -> anyhow::Result<Token>
 fn create_for_node(dir: &Path, node: &NodeName, now: u64) -> anyhow::Result<Token> {
     let (cluster, cluster_cas, keyring) = read_cluster(dir)?;
     let credential = read_authority(dir)?
-        .issue_joined(node, now, NODE_DAYS)?
+        .issue_joined(node, None, now, NODE_DAYS)?
         .into();
     let join_keyring = read_if_present(&dir.join(JOIN_KEYRING))?;
     if join_keyring.is_none() {
@@ -247,7 +306,11 @@ fn renew(mut token: Token, now: u64, rng: &Rng) -> anyhow::Result<(Token, &'stat
         .join_keyring
         .as_deref()
         .context("the token has no join key")?;
-    let (ca, next, says) = match next {
+    let mut lineage = Lineage::parse(&token.keyring);
+    lineage
+        .former_keys
+        .insert(KeyRing::parse(&token.keyring)?.current().id());
+    let (ca, next, round, says) = match next {
         None if token.join_cas.len() == 1 => {
             let next = create_ca(&token.cluster, now)?;
             token.join_cas.extend(split_certificates(&next.certificate));
@@ -256,12 +319,14 @@ fn renew(mut token: Token, now: u64, rng: &Rng) -> anyhow::Result<(Token, &'stat
             (
                 ca,
                 Some(next),
+                1,
                 "step 1 of 3: this token adds a new CA and new keys. Give it to all nodes, then renew it",
             )
         }
         Some(next) => (
             next,
             None,
+            2,
             "step 2 of 3: this token signs with the new CA. Give it to all nodes, then renew it",
         ),
         None => {
@@ -271,13 +336,27 @@ fn renew(mut token: Token, now: u64, rng: &Rng) -> anyhow::Result<(Token, &'stat
             (
                 ca,
                 None,
-                "step 3 of 3: give this token to all nodes. Then run `castor keys rotate` and remove the older keys, because the \
-                 old token contains one of them",
+                Lineage::LAST_ROUND,
+                "step 3 of 3: give this token to all nodes. They then rotate the key ring. If the old token was stolen, also remove the \
+                 older keys, because it contains one of them",
             )
         }
     };
     token.identity = Identity::Signer { ca, next };
+    token.keyring = set_lineage(&token.keyring, &lineage)?;
+    let round = Lineage {
+        token_round: Some(round),
+        ..Lineage::default()
+    };
+    token.join_keyring = token
+        .join_keyring
+        .map(|keys| set_lineage(&keys, &round))
+        .transpose()?;
     Ok((token, says))
+}
+
+fn set_lineage(keyring: &str, lineage: &Lineage) -> anyhow::Result<String> {
+    Ok(format!("{}{lineage}", *KeyRing::parse(keyring)?.format()))
 }
 
 /// The key file with a new current key. The old one stays as the previous key.

@@ -80,7 +80,7 @@ fn a_token_for_one_node_carries_no_other_credential_of_the_cluster() {
         panic!("a signing token")
     };
     let other = signing
-        .credential_for(&node_name("cas1").unwrap(), NOW)
+        .credential_for(&node_name("cas1").unwrap(), None, NOW)
         .unwrap();
     let https_key = rcgen::KeyPair::generate().unwrap().serialize_pem();
     let (common, token_file) = (

@@ -169,6 +169,7 @@ pub(super) fn serve(ports: [u16; 4], setup: &Setup) -> anyhow::Result<Vec<Runnin
             limits: LIMITS,
             tls: None,
             closing: Arc::new(|| false),
+            admission: None,
             turns_away: None,
             extra_time: None,
             metrics: metrics.clone(),

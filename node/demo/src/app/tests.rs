@@ -32,6 +32,7 @@ fn options(tls: Option<TlsAcceptor>) -> Options {
         limits: LIMITS,
         tls,
         closing: Arc::new(|| false),
+        admission: None,
         turns_away: None,
         extra_time: None,
         metrics: ServerMetrics::register(&prometheus::Registry::new()).unwrap(),

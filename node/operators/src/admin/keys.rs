@@ -66,7 +66,7 @@ pub(super) async fn export(
         );
     }
     admin.record(&actor, Action::KeysExported, "keys".to_owned());
-    let ring = admin.handle.keyring().format().as_str().to_owned();
+    let ring = admin.keys.export();
     Json(Ring { ring }).into_response()
 }
 
@@ -127,6 +127,20 @@ pub(super) async fn rotate(
             .into_response()
         }
         Err(error) => refused(error),
+    }
+}
+
+/// `POST /admin/v1/keys/rotate-data-key`: encrypts new and changed secrets with a new data key.
+pub(super) async fn rotate_data_key(
+    State(admin): State<Admin>,
+    Extension(actor): Extension<Actor>,
+) -> Response {
+    match admin.keys.rotate_data_key(u64::MAX).await.transpose() {
+        Some(done) => answer(&admin, &actor, Action::DataKeyRotated, done),
+        None => refusal(
+            StatusCode::CONFLICT,
+            "the cluster stores no secrets yet, so it has no data key",
+        ),
     }
 }
 

@@ -326,6 +326,10 @@ impl Admin {
             .route("/admin/v1/keys/install", post(keys::install))
             .route("/admin/v1/keys/use", post(keys::promote))
             .route("/admin/v1/keys/rotate", post(keys::rotate))
+            .route(
+                "/admin/v1/keys/rotate-data-key",
+                post(keys::rotate_data_key),
+            )
             .route("/admin/v1/keys/remove", post(keys::remove))
             .route(
                 "/admin/v1/documents/{kind}",

@@ -52,7 +52,12 @@ async fn fixture() -> Fixture {
     let audit = audit::start(&config, place, Clock::system(), registry).unwrap();
     let people: Vec<Arc<dyn Authenticator>> = Vec::new();
     let live = Live::start(config::load(&config::Sources::default()).unwrap());
-    let stored = Stored::open(&live.load(), &node.handle.keyring()).unwrap();
+    let stored = Stored::open(
+        &live.load(),
+        &node.handle.keyring(),
+        &castor_proto::seal::Lineage::default(),
+    )
+    .unwrap();
     let parts = castor_cluster::keys::Parts {
         handle: node.handle.clone(),
         live: live.clone(),

@@ -196,6 +196,8 @@ actions! {
     NodeStartedAlone = "NODE_STARTED_ALONE",
     /// An operator replaced the voter list after the loss of its majority. `what` has the new voters.
     VotersRecovered = "VOTERS_RECOVERED",
+    /// An operator rotated the data key.
+    DataKeyRotated = "DATA_KEY_ROTATED",
     /// An operator temporarily allowed MFA without quorum on this node, or ended that (0 s).
     WithoutQuorumAllowed = "MFA_WITHOUT_QUORUM_ALLOWED",
     /// An operator drained this node.

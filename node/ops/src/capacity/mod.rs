@@ -2,6 +2,7 @@
 //!
 //! It reads counters that exist anyway, so a request pays nothing. [`castor_api::capacity`] judges.
 
+mod budget;
 mod file;
 pub mod machine;
 mod minute;
@@ -10,6 +11,7 @@ mod peaks;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+pub use budget::MemoryBudget;
 use castor_api::capacity::{Advice, History, Hour};
 use castor_config::Live;
 use castor_proto::message::Phase;
@@ -132,8 +134,14 @@ impl Recorder {
         let node = self.0.parts.handle.node().to_string();
         let mut machine = machine::describe(&node);
         let config = self.0.parts.live.load();
-        machine.request_threads = config.node.threads;
-        machine.password_threads = config.authn.password.threads;
+        let budget = MemoryBudget::of_process(&config);
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        let if_limited = |threads: usize, setting: Option<usize>| {
+            (setting.is_some() || threads < cpus).then_some(threads)
+        };
+        machine.request_threads = if_limited(budget.request_threads, config.node.threads);
+        machine.password_threads =
+            if_limited(budget.password_threads, config.authn.password.threads);
         History {
             node,
             machine,

@@ -4,6 +4,7 @@
 //! [`Peer`] extension with the other end of its connection; `web::client_ip` finds the client behind a proxy. The
 //! server speaks HTTP/1.1 only, like proxies to their upstreams.
 
+mod admission;
 mod group;
 mod linger;
 mod listener;
@@ -17,6 +18,7 @@ pub mod tls;
 #[cfg(test)]
 mod tests;
 
+pub use admission::Admission;
 pub use listener::{Arriving, BindError, Foreign, Listener, Wire, bind};
 pub use metrics::ServerMetrics;
 pub use observe::{Observation, RequestMetrics, observe};

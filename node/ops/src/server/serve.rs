@@ -24,6 +24,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tower::Service as _;
 
+use super::Admission;
 use super::linger::{Left, Lingering};
 use super::listener::{Listener, Stream};
 use super::metrics::ServerMetrics;
@@ -75,6 +76,8 @@ pub struct Options {
     pub name: &'static str,
     /// The limits.
     pub limits: Limits,
+    /// The memory that it shares with other listeners.
+    pub admission: Option<Arc<Admission>>,
     /// TLS; `None` for plain HTTP.
     pub tls: Option<TlsAcceptor>,
     /// Whether answers ask the client to close the connection.
@@ -184,7 +187,11 @@ async fn accept(
         let next = async {
             // The semaphore is never closed. If it were, only the limit would be missing.
             let slot = Arc::clone(&slots).acquire_owned().await.ok();
-            (slot, listener.accept().await)
+            let share = match &options.admission {
+                Some(admission) => admission.admit_connection().await,
+                None => None,
+            };
+            ((slot, share), listener.accept().await)
         };
         let (slot, accepted) = tokio::select! {
             biased;
@@ -205,7 +212,7 @@ async fn accept(
     // and their requests would be lost.
     while let Ok(slot) = Arc::clone(&slots).try_acquire_owned() {
         match tokio::time::timeout(Duration::ZERO, listener.accept()).await {
-            Ok(Ok(accepted)) => begin(accepted, Some(slot), &stage),
+            Ok(Ok(accepted)) => begin(accepted, (Some(slot), None), &stage),
             Ok(Err(_)) | Err(_) => break,
         }
     }
@@ -340,12 +347,25 @@ async fn answer(
     options: Arc<Options>,
 ) -> Response {
     let (head, body) = request.into_parts();
+    let admitting = options
+        .admission
+        .as_ref()
+        .and_then(|admission| admission.admit_body(body.size_hint().exact()));
     let left = (!body.is_end_stream()).then(Left::default);
     let body = match left.clone() {
         Some(left) => Body::new(Lingering::new(body, &head.headers, left)),
         None => Body::empty(),
     };
     let mut request = Request::from_parts(head, body);
+    let _share = match admitting {
+        Some(admitting) => {
+            match Box::pin(tokio::time::timeout(options.limits.request, admitting)).await {
+                Ok(share) => share,
+                Err(_) => return time_out(&options),
+            }
+        }
+        None => None,
+    };
     request.extensions_mut().insert(peer);
     request.extensions_mut().insert(time_up.clone());
     let answered = {
@@ -360,24 +380,32 @@ async fn answer(
     };
     let mut response = match answered {
         Ok(Ok(response)) => response,
-        Err(_) => {
-            options
-                .metrics
-                .ended
-                .with_label_values(&[options.name, "request_timeout"])
-                .inc();
-            let mut response = (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "The request took too long. Try again.\n",
-            )
-                .into_response();
-            close(&mut response);
-            response
-        }
+        Err(_) => time_out(&options),
     };
-    if (options.closing)() || left.is_some_and(|left| left.is_some()) {
+    if (options.closing)()
+        || options
+            .admission
+            .as_deref()
+            .is_some_and(Admission::is_crowded)
+        || left.is_some_and(|left| left.is_some())
+    {
         close(&mut response);
     }
+    response
+}
+
+fn time_out(options: &Options) -> Response {
+    options
+        .metrics
+        .ended
+        .with_label_values(&[options.name, "request_timeout"])
+        .inc();
+    let mut response = (
+        StatusCode::SERVICE_UNAVAILABLE,
+        "The request took too long. Try again.\n",
+    )
+        .into_response();
+    close(&mut response);
     response
 }
 

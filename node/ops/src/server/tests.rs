@@ -72,6 +72,7 @@ fn serve_on(listen: &Listen, limits: Limits, tls: Option<tls::TlsAcceptor>) -> S
         limits,
         tls,
         closing: Arc::new(move || is_closing.load(Ordering::SeqCst)),
+        admission: None,
         turns_away: None,
         extra_time: None,
         metrics: metrics.clone(),

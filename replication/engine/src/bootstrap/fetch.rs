@@ -278,6 +278,9 @@ impl Engine {
                     .as_ref()
                     .map_or(0, |shards| shards.done);
                 let donors = self.donors();
+                if self.pause_for_memory() {
+                    return;
+                }
                 if done == 256 {
                     self.start_final_comparison(donors);
                 } else if donors.is_empty() {
@@ -373,6 +376,19 @@ impl Engine {
                 .collect();
             self.start_final_comparison(holders);
         }
+    }
+
+    /// Whether the store has outgrown this node. More shards would get it killed, and if it served, its limit would stop SSO.
+    fn pause_for_memory(&mut self) -> bool {
+        let is_full = self.store_bytes() / 5 * 4 > self.config.bytes_max;
+        let before = std::mem::replace(
+            &mut self.bootstrap.blocked,
+            is_full.then_some(StartBlocked::Memory),
+        );
+        if is_full && before.is_none() {
+            self.event(Event::StartBlocked(StartBlocked::Memory));
+        }
+        is_full
     }
 
     /// Starts to fetch shards, or continues.

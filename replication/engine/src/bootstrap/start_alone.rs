@@ -19,6 +19,8 @@ pub enum StartBlocked {
     NoMajority,
     /// It knows of nodes that it has not reached, and waits up to a minute for them.
     UnreachedNodes,
+    /// The sessions of the cluster do not fit into its memory limit.
+    Memory,
 }
 
 impl StartBlocked {
@@ -27,6 +29,7 @@ impl StartBlocked {
         match self {
             Self::Refused => "refused",
             Self::NoMajority => "no_majority",
+            Self::Memory => "memory",
             Self::UnreachedNodes => "unreached_nodes",
         }
     }

@@ -118,7 +118,12 @@ impl Engine {
         let notice = Notice {
             peers: self.peers.iter().count(),
             reached: self.reached().filter(|_| self.in_service()).count(),
-            bytes_max: self.config.bytes_max,
+            // A node that is too small to finish its bootstrap must not limit the others.
+            bytes_max: if self.in_service() {
+                self.config.bytes_max
+            } else {
+                crate::BYTES_MAX
+            },
             voters: self.config.voters.digest(),
             horizon: self.horizon(),
         };

@@ -127,6 +127,26 @@ fn a_node_that_expects_a_cluster_waits_for_a_majority() {
 }
 
 #[test]
+fn a_node_with_too_little_memory_stops_its_bootstrap_and_limits_nobody() {
+    let mut world = World::empty(2, 1, |config| {
+        if config.me.node == World::name(1) {
+            config.bytes_max = 20_000;
+        }
+    });
+    world.start(0);
+    world.until("it is ready", |w| w.is_ready(0));
+    (0..500).for_each(|_| _ = world.sign_in(0));
+    world.start(1);
+    world.run_for(30_000 * MS);
+    assert_eq!(blocked(&world, 1), Some(StartBlocked::Memory));
+    assert!(world.node(1).store.gauges().bytes() < 50_000);
+    assert_eq!(
+        world.node(0).engine.status().bytes_max,
+        castor_engine::BYTES_MAX
+    );
+}
+
+#[test]
 fn empty_nodes_wait_a_minute_for_the_node_with_the_sessions() {
     for returns in [true, false] {
         let mut world = World::with(3, 1, |config| config.expect = 3);

@@ -66,7 +66,7 @@ impl Machine {
             let key = self.vault.make(5, &self.rng);
             self.keep(&[key]);
         }
-        let sealed = self.vault.seal(id, secret, &self.rng).unwrap();
+        let sealed = self.vault.seal(id, secret, 5, &self.rng).unwrap();
         self.write(id.clone(), sealed);
     }
 

@@ -291,7 +291,14 @@ fn a_node_gets_no_key_that_has_its_default() {
     let plan = EXAMPLE.replace("monitoring = [\"10.0.0.20\"]", "");
     let plan = Setup::new().plan(&plan);
     let (name, address) = plan.nodes.first_key_value().unwrap();
-    let text = configuration(&plan, name, *address).render().unwrap();
+    let text = configuration(
+        &plan,
+        &voters::choose(&plan, &VoterSet::default()),
+        name,
+        *address,
+    )
+    .render()
+    .unwrap();
     let set: toml::Table = toml::from_str(&text).unwrap();
     let defaults = config::load(&Sources::default()).unwrap().resolved;
     let mut seen = 0;
@@ -317,7 +324,14 @@ fn the_documented_plan_for_two_sites_is_one() {
             .nodes
             .get_key_value(&NodeName::parse(name).unwrap())
             .unwrap();
-        configuration(&plan, name, *address).render().unwrap()
+        configuration(
+            &plan,
+            &voters::choose(&plan, &VoterSet::default()),
+            name,
+            *address,
+        )
+        .render()
+        .unwrap()
     };
     assert!(shown("cas2").contains("name = \"cas2\"\nzone = \"north\"\n"));
     assert!(shown("cas3").contains("zone = \"south\"\n"));
@@ -335,7 +349,14 @@ fn shown<'a>(page: &'a str, opening: &str) -> &'a str {
 fn the_documented_configurations_are_these() {
     let plan = Setup::new().plan(EXAMPLE);
     let (name, address) = plan.nodes.first_key_value().unwrap();
-    let node = configuration(&plan, name, *address).render().unwrap();
+    let node = configuration(
+        &plan,
+        &voters::choose(&plan, &VoterSet::default()),
+        name,
+        *address,
+    )
+    .render()
+    .unwrap();
     let cluster = include_str!("../../../../../docs/operating/cluster.md");
     let (_, section) = cluster.split_once("\n## Configuration\n").unwrap();
     assert_eq!(shown(section, "```toml\n"), node);
@@ -431,4 +452,52 @@ fn a_node_that_is_added_gets_what_the_others_have() {
         .unwrap_err()
         .to_string();
     assert!(says.contains("a different CA"), "{says}");
+}
+
+#[test]
+fn new_voters_are_spread_over_zones_and_existing_ones_stay() {
+    let plan = |nodes: &[&str]| {
+        let lines = nodes.iter().zip(1..).map(|(name, n)| {
+            format!(
+                "{name} = {{ address = \"10.0.1.{n}\", zone = \"{}\" }}\n",
+                &name[..1]
+            )
+        });
+        format!(
+            "{}[nodes]\n{}",
+            EXAMPLE.split("[nodes]").next().unwrap(),
+            lines.collect::<String>()
+        )
+    };
+    let setup = Setup::new();
+    let write = |text: &str| {
+        let written = setup.write(text).unwrap();
+        (
+            written.voters.join(" "),
+            written
+                .notes
+                .iter()
+                .any(|note| note.contains("joined hosts")),
+        )
+    };
+    let five = plan(&["n1", "n2", "s1", "s2", "w"]);
+    assert_eq!(write(&five), ("n1 s1 w".to_owned(), false));
+    std::fs::remove_file(setup.folder().join("authority/voters")).unwrap();
+    assert_eq!(
+        write(&five),
+        ("n1 n2 s1".to_owned(), false),
+        "as release 0.2 chose them"
+    );
+    assert_eq!(
+        write(&plan(&["a", "n1", "n2", "s1"])),
+        ("n1 n2 s1".to_owned(), false)
+    );
+    assert_eq!(
+        write(&plan(&["n1", "s1", "s2", "w"])),
+        ("n1 s1 w".to_owned(), true)
+    );
+    assert_eq!(
+        write(&format!("voters = ['n1', 's1', 'joined']\n{five}")),
+        ("joined n1 s1".to_owned(), true)
+    );
 }

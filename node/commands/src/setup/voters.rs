@@ -1,0 +1,76 @@
+//! Chooses the MFA voters of a plan. They stay the same from run to run, and new ones go to the zones that have the fewest.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use castor_proto::ids::NodeName;
+use castor_proto::voters::VoterSet;
+use castor_util::files::{self, PUBLIC};
+
+use super::plan::Plan;
+use super::texts::count_voters;
+
+fn path(authority: &Path) -> PathBuf {
+    authority.join("voters")
+}
+
+/// The voters of the last run; none for a new cluster. Releases before 0.3 kept no file, and chose the first names.
+pub(super) fn read_previous(authority: &Path) -> anyhow::Result<VoterSet> {
+    let path = path(authority);
+    if path.exists() {
+        let text = castor_config::source::read_bounded(&path)
+            .with_context(|| format!("cannot read {}", path.display()))?;
+        return text
+            .split_whitespace()
+            .map(NodeName::parse)
+            .collect::<Result<_, _>>()
+            .with_context(|| path.display().to_string());
+    }
+    let folders = std::fs::read_dir(authority).into_iter().flatten().flatten();
+    let nodes: VoterSet = folders
+        .filter(|entry| entry.path().join("node.pem").exists())
+        .filter_map(|entry| NodeName::parse(entry.file_name().to_str()?).ok())
+        .collect();
+    Ok(nodes
+        .iter()
+        .take(count_voters(nodes.len()))
+        .cloned()
+        .collect())
+}
+
+pub(super) fn choose(plan: &Plan, previous: &VoterSet) -> VoterSet {
+    if let Some(voters) = &plan.voters {
+        return voters.clone();
+    }
+    let mut chosen: Vec<&NodeName> = Vec::new();
+    for _ in 0..count_voters(plan.nodes.len()) {
+        let in_zone_of = |node: &NodeName| {
+            chosen
+                .iter()
+                .filter(|voter| plan.zones.get(**voter) == plan.zones.get(node))
+                .count()
+        };
+        let next = plan
+            .nodes
+            .keys()
+            .filter(|node| !chosen.contains(node))
+            .min_by_key(|node| (!previous.contains(node), in_zone_of(node)));
+        chosen.extend(next);
+    }
+    chosen.into_iter().cloned().collect()
+}
+
+/// Stores the voters for the next run. Returns what the operator has to do if they have changed.
+pub(super) fn record(
+    authority: &Path,
+    previous: &VoterSet,
+    voters: &VoterSet,
+) -> anyhow::Result<Option<String>> {
+    let text: String = voters.iter().map(|name| format!("{name}\n")).collect();
+    files::write(&path(authority), text.as_bytes(), PUBLIC)?;
+    Ok((!previous.is_empty() && previous != voters).then(|| format!(
+        "The voters change from {previous} to {voters} once every running node has the new list. Keep a majority of the old \
+         voters running until `castor voters list` shows it. Set the same factors.voters on joined hosts, and in the token with \
+         `castor token update`. To choose other voters, also joined hosts, set `voters` in the plan."
+    )))
+}

@@ -1,0 +1,51 @@
+//! What a key file says about its history. It is in comments, which every release ignores when it reads the keys.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use super::KeyId;
+
+const FORMER_KEYS: &str = "# former keys:";
+const TOKEN_ROUND: &str = "# token replacement round:";
+
+/// The history of a key file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Lineage {
+    /// Earlier keys of the same cluster. By them, a node that was away recognizes the file as its own.
+    pub former_keys: BTreeSet<KeyId>,
+    /// For join keys, the round of `castor token renew` that wrote them.
+    pub token_round: Option<u8>,
+}
+
+impl Lineage {
+    /// The round that removes the old token's CA and keys.
+    pub const LAST_ROUND: u8 = 3;
+
+    /// Reads the comments of a key file.
+    pub fn parse(text: &str) -> Self {
+        let words = |prefix| {
+            text.lines()
+                .filter_map(move |line| line.strip_prefix(prefix))
+                .flat_map(str::split_whitespace)
+        };
+        Self {
+            former_keys: words(FORMER_KEYS)
+                .filter_map(|id| u32::from_str_radix(id, 16).ok())
+                .map(KeyId)
+                .collect(),
+            token_round: words(TOKEN_ROUND).find_map(|round| round.parse().ok()),
+        }
+    }
+}
+
+/// The lines to append to a key file.
+impl fmt::Display for Lineage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.former_keys.is_empty() {
+            let ids: Vec<String> = self.former_keys.iter().map(ToString::to_string).collect();
+            writeln!(f, "{FORMER_KEYS} {}", ids.join(" "))?;
+        }
+        self.token_round
+            .map_or(Ok(()), |round| writeln!(f, "{TOKEN_ROUND} {round}"))
+    }
+}
