@@ -1,6 +1,7 @@
 # The URL that users see, such as https://login.example.edu/cas. Required.
 publicUrl: ""
 # The addresses of the ingress controller, such as [10.42.0.0/16]. Required. They may set the client's IP address.
+# With an IPv6 address among them, the pods also listen on IPv6.
 trustedProxies: []
 # The header with the request id. Set it only if the ingress controller overwrites the header in every request.
 requestIdHeader: ""
@@ -9,9 +10,23 @@ requestIdHeader: ""
 tokenSecret: castor-token
 # The name that was given to `castor token new --cluster`.
 clusterName: castor
+# Pods link only within one installation, even if releases share a token. Defaults to the namespace and name of the release.
+installation: ""
+# Replace "castor" in names and labels, or the whole name of the objects. Set them only at installation.
+nameOverride: ""
+fullnameOverride: ""
 
 # With three or more, the first three pods are the MFA voters. With fewer, the first pod is the only one.
+# With null, your own autoscaler owns the number. It must keep at least three.
 replicas: 3
+# A HorizontalPodAutoscaler in place of `replicas`.
+autoscaling:
+  enabled: false
+  minReplicas: 3
+  maxReplicas: 6
+  cpuPerPod: 500m
+# How long a stopping pod stays while the others need its vote or its sessions. Kubernetes must update a ConfigMap within this time.
+handoverSeconds: 150
 # How long an update waits after each pod. A voter that could not recover its votes needs 66 s before it votes again.
 minReadySeconds: 70
 
@@ -49,10 +64,15 @@ resources:
   limits:
     memory: 512Mi
 
-# On OpenShift, set fsGroup to null.
+# Entries here replace those of the restricted pod standard. On OpenShift, set fsGroup to null.
 podSecurityContext:
   fsGroup: 10001
+containerSecurityContext: {}
+podLabels: {}
 podAnnotations: {}
+serviceAccountName: ""
+priorityClassName: ""
+affinity: {}
 nodeSelector: {}
 tolerations: []
 # Sets node.zone from the pod label topology.kubernetes.io/zone, which Kubernetes 1.35 and later copy from the host.

@@ -10,15 +10,17 @@ x-container: &container
   security_opt: [no-new-privileges]
 
 x-settings: &settings
+  CASTOR_CONFIG: /etc/castor/config/castor.toml
   CASTOR_CLUSTER__SEEDS: nodes:8445
   CASTOR_CLUSTER__EXPECT: "3"
   CASTOR_CLUSTER__LEAVE_ON_STOP: "true"
   CASTOR_FACTORS__VOTERS: cas1,cas2,cas3
   CASTOR_HTTP__LISTEN: 0.0.0.0:8443
+  CASTOR_HTTP__PRIMARY_LISTEN: 0.0.0.0:8446
   CASTOR_HTTP__PLAIN_FROM_PROXIES: "true"
   CASTOR_HTTP__TRUSTED_PROXIES: 10.89.77.2
   CASTOR_HTTP__REQUEST_ID_HEADER: X-Request-ID
-  CASTOR_HTTP__PUBLIC_URL: ${PUBLIC_URL:?the URL that users see, such as https://login.example.edu/cas}
+  CASTOR_HTTP__PUBLIC_URL: ${PUBLIC_URL:?write the URL that users see into .env, such as https://login.example.edu/cas}
   CASTOR_AUTHN__FILE__PATH: /etc/castor/config/users.toml
 
 x-node: &node

@@ -4,17 +4,21 @@ import base64
 import json
 import os
 import shutil
+import socket
 import subprocess
 import sys
 import time
 import traceback
+from collections import Counter
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 
 import compose
 import load
 from release import HOST, Release
-from shell import run, wait_until
+from shell import attempt, run, wait_until
 
 # The size of UDP buffers is a setting of the whole machine, which a test must not change.
 DOCTOR = "doctor --accept receive-buffer"
@@ -181,6 +185,7 @@ def replace_token(place: Path) -> None:
                 release.token = run(place / "castor", "token", "renew", given=release.token)
                 release.set_token(release.token)
                 release.restart(3)
+            wait_until("new keys", lambda: "because the join token was replaced" in release.kubectl("logs", "castor-0"))
 
 
 def delete_all(place: Path) -> None:
@@ -221,8 +226,10 @@ def check_no_restarts(release: Release) -> None:
 
 
 def reuse_addresses(place: Path) -> None:
-    """Two releases whose pods get each other's addresses neither merge nor end."""
-    with Release(place) as one, Release(place) as other:
+    """Two releases with one token, whose pods get each other's addresses, neither merge nor end."""
+    one, other = Release(place), Release(place)
+    other.token = one.token
+    with one, other:
         releases = [one, other]
         had: list[set[str]] = [set(), set()]
         for release in releases:
@@ -243,7 +250,7 @@ def reuse_addresses(place: Path) -> None:
 
 
 def join_host(place: Path) -> None:
-    """A host joins with one line, and leaves when it is stopped. Compose adds and removes nodes."""
+    """A host joins with one line, and leaves when it is stopped. Compose adds, updates and removes nodes."""
     with Release(place) as release:
         release.wait_healthy(3)
         run(place / "castor", "join", "--name=host", "--no-config", "--dir", place / "host/pki", given=release.token)
@@ -255,6 +262,100 @@ def join_host(place: Path) -> None:
             host.communicate()
         release.wait_healthy(3, seconds=60)
     compose.scale_up_and_down(place)
+
+
+def scale_voters(place: Path) -> None:
+    """1, 3, 5, 3, 1, 3 with Helm, under load. No code is refused or accepted twice, and old volumes return."""
+    with Release(place, replicas=1) as release:
+        users = start_with_factors(release, 1)
+        for replicas in [3, 5, 3, 1, 3]:
+            began = time.monotonic()
+            with users.under_load():
+                release.upgrade(replicas=replicas)
+                release.wait_for_voters(min(replicas, 3))
+                release.wait_healthy(replicas)
+            print(f"  {replicas} replicas after {time.monotonic() - began:.0f} s")
+        check_no_restarts(release)
+
+
+def recover_voters(place: Path) -> None:
+    """After kubectl has scaled below the majority, the pod names the command. Commands read the server's settings."""
+    with Release(place, handoverSeconds=5, zoneFromLabel=True) as release:
+        users = start_with_factors(release, 3)
+        assert "mfa599" in release.castor("config show")
+        release.kubectl("scale", "statefulset/castor", "--replicas=1")
+        wait_until("the advice", lambda: "castor voters recover" in release.attempt(0, "status").stdout)
+        release.castor("voters recover")
+        assert "VOTERS_RECOVERED" in release.kubectl("logs", "castor-0")
+        release.wait_for_quorum()
+        with users.under_load():
+            release.upgrade()
+            release.wait_for_voters(3)
+            release.wait_healthy(3)
+
+
+def reinstall(place: Path) -> None:
+    """With a new token on the old volumes, no pod serves. The old token brings the signing keys back."""
+    with Release(place, handoverSeconds=1) as release:
+        release.wait_healthy(3)
+        release.castor("oidc keys init")
+        release.castor("keys rotate")
+        before = release.castor("oidc keys list")
+        release.set_token(run(place / "castor", "token", "new"))
+        release.kubectl("delete", "pods", "--all")
+        wait_until("the reason", lambda: "belongs to another" in attempt("kubectl", "-n", release.namespace, "logs", "castor-0").stdout)
+        assert not release.ready_pods()
+        release.set_token(release.token)
+        release.kubectl("delete", "pods", "--all")
+        release.wait_healthy(3)
+        assert release.castor("oidc keys list") == before
+
+
+def keep_last_pod(place: Path) -> None:
+    """An upgrade keeps the only ready pod. One that scales to one pod and restarts it keeps the sessions, too."""
+    with Release(place, handoverSeconds=20) as release:
+        release.wait_healthy(3)
+        users = release.log_users_in()
+        run("kubectl", "taint", "nodes", "--all", "repair:NoSchedule")
+        try:
+            release.kubectl("delete", "pods", "castor-0", "castor-1")
+            release.values["tolerations"] = [{"key": "repair", "operator": "Exists"}]
+            assert "Only one pod is ready" in release.upgrade()
+            last = release.pods()["castor-2"]["metadata"]["uid"]
+            release.kubectl("delete", "pods", "castor-0", "castor-1")
+            release.wait_healthy(3)
+            assert release.pods()["castor-2"]["metadata"]["uid"] == last
+        finally:
+            run("kubectl", "taint", "nodes", "--all", "repair-")
+        release.upgrade()
+        release.wait_rolled_out(3)
+        users.check_sessions()
+        release.upgrade(replicas=1, podAnnotations={"step": "alone"})
+        release.wait_rolled_out(1)
+        release.wait_for_voters(1)
+        users.check_sessions()
+
+
+def flood_memory(place: Path) -> None:
+    """With the password threads of a large worker, a burst of logins and of unfinished large requests kills no pod."""
+    threads = [{"name": "CASTOR_AUTHN__PASSWORD__THREADS", "value": "48"}]
+    resources = {"requests": {"memory": "256Mi"}, "limits": {"memory": "256Mi"}}
+    with Release(place, replicas=1, env=threads, resources=resources) as release:
+        release.wait_healthy(1)
+        users = release.log_users_in()
+        head = f"POST /cas/login?client_name=x HTTP/1.1\r\nHost: x\r\nX: {'x' * 60_000}\r\nContent-Length: 65000\r\n"
+        request = f"{head}Content-Type: application/x-www-form-urlencoded\r\n\r\n{'x' * 60_000}".encode()
+        address = release.list_addresses()[0]
+        with ThreadPoolExecutor(150) as pool, ExitStack() as connections:
+            logins = pool.map(lambda _: load.Browser(users.url, users.ca_file).log_in("plain"), range(450))
+            for _ in range(800):
+                connections.enter_context(socket.create_connection((address, 8443), timeout=20)).send(request)
+            outcomes = Counter(logins)
+        peak = (release.find_process(0) / "root/sys/fs/cgroup/memory/memory.max_usage_in_bytes").read_text()
+        print(f"  {dict(outcomes)}; peak {int(peak) >> 20} MiB")
+        assert outcomes["login"]
+        check_no_restarts(release)
+        users.check_sessions()
 
 
 CASES: list[Callable[[Path], None]] = [
@@ -269,6 +370,11 @@ CASES: list[Callable[[Path], None]] = [
     fill_memory,
     reuse_addresses,
     join_host,
+    scale_voters,
+    recover_voters,
+    reinstall,
+    keep_last_pod,
+    flood_memory,
 ]
 
 

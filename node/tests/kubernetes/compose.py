@@ -35,8 +35,10 @@ def prepare(place: Path) -> Path:
     shutil.copytree(place / "tls", folder / "tls")
     (folder / "nginx.conf").write_text((PACKAGE / "nginx.conf").read_text().replace("resolver 127.0.0.11", "resolver 10.89.77.1"))
     (folder / "token").write_text(run(place / "castor", "token", "new"))
+    (folder / ".env").write_text(f"PUBLIC_URL={URL}\n")
     (folder / "config").mkdir()
-    (folder / "config/castor.toml").touch()
+    (folder / "config/castor.toml").write_text('outbound.ca_file = "tls.crt"\n')
+    shutil.copy(place / "tls/tls.crt", folder / "config")
     shutil.copy(place / "users.toml", folder / "config")
     (place / "containers.conf").write_text(
         '[containers]\ndefault_ulimits = ["nofile=16384:16384", "nproc=4096:4096"]\n'
@@ -48,7 +50,7 @@ def prepare(place: Path) -> Path:
         DOCKER_HOST=f"unix://{place}/podman.sock",
         CASTOR_IMAGE="localhost/castor",
         NGINX_IMAGE="localhost/nginx",
-        PUBLIC_URL=URL,
+        COMPOSE="docker-compose",
     )
     load_image(place / "image.tar", "localhost/castor")
     load_image(build_nginx_image(place), "localhost/nginx")
@@ -77,8 +79,15 @@ def scale_up_and_down(place: Path) -> None:
         with users.under_load(with_codes=False):
             scale(2)
             assert "token-readable" in attempt(*castor, "doctor").stdout
+            token = place / "compose/token"
+            token.write_text(run(place / "castor", "token", "renew", given=token.read_text()))
+            run(place / "compose/update")
             scale(0)
-        assert "token-readable" not in attempt(*castor, "doctor").stdout
+        run(*castor, "doctor", "--accept", "receive-buffer")
+        run("podman", "stop", "castor-cas2-1", "castor-cas3-1")
+        wait_until("the last resort", lambda: "last resort" in attempt(*castor, "status").stdout)
+        assert load.Browser(URL, users.ca_file).log_in("plain") == "login"
+        users.check_sessions()
     except AssertionError:
         print(attempt(*compose, "logs", "--tail=15").stdout)
         raise

@@ -20,8 +20,8 @@ from urllib.parse import urlencode, urlsplit
 PASSWORD = "correct horse battery"
 SERVICE = "https://app.example.org/"
 DEFINITION = json.dumps({"@class": "org.apereo.cas.services.CasRegisteredService", "serviceId": SERVICE, "name": "app", "id": 1})
-# A code works once, so each of them logs in less often than every 30 s.
-MFA_USERS = [f"mfa{number}" for number in range(40)]
+# A code works once, so each of them logs in less often than every 30 s. Replays also count against a user's rate limit.
+MFA_USERS = [f"mfa{number}" for number in range(600)]
 SETTINGS = f"[factors]\ndemanded_of = {json.dumps(MFA_USERS)}\n"
 SECRET = "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"
 DEVICES = json.dumps([{"username": user, "secretKey": SECRET, "name": "phone"} for user in MFA_USERS])
@@ -39,16 +39,21 @@ def make_code() -> str:
 
 
 class Browser:
-    def __init__(self, url: str, ca_file: Path) -> None:
-        self.url = urlsplit(url)
+    def __init__(self, url: str, ca_file: Path, pod: str = "") -> None:
+        """With the address of a pod, it takes the place of the proxy."""
+        self.url, self.pod = urlsplit(url), pod
         self.tls = ssl.create_default_context(cafile=ca_file)
         self.address = f"127.1.{random.randrange(256)}.{random.randrange(1, 255)}" if self.url.hostname == "10.244.0.1" else ""
         self.cookies: dict[str, str] = {}
 
     def send(self, path: str, form: dict[str, str] | None = None) -> tuple[int, str]:
         """The status, and the page or the target of the redirect."""
-        connection = http.client.HTTPSConnection(self.url.netloc, context=self.tls, timeout=20, source_address=(self.address, 0))
-        headers = {"Cookie": "; ".join(f"{name}={value}" for name, value in self.cookies.items())}
+        headers = {"Host": self.url.netloc, "Cookie": "; ".join(f"{name}={value}" for name, value in self.cookies.items())}
+        if self.pod:
+            connection = http.client.HTTPConnection(self.pod, 8443, timeout=3)
+            headers |= {"X-Forwarded-For": self.address, "X-Forwarded-Proto": "https"}
+        else:
+            connection = http.client.HTTPSConnection(self.url.netloc, context=self.tls, timeout=20, source_address=(self.address, 0))
         if form:
             headers |= {"Content-Type": "application/x-www-form-urlencoded", "Origin": f"https://{self.url.netloc}"}
         try:
@@ -67,7 +72,7 @@ class Browser:
         hidden = {name: unescape(value) for name, value in re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', page)}
         return self.send("/login?" + urlencode({"service": SERVICE}), hidden | typed)
 
-    def log_in(self, user: str) -> str:
+    def log_in(self, user: str, code: str = "") -> str:
         """Returns "login", or what failed."""
         status, page = self.send("/login?" + urlencode({"service": SERVICE}))
         if status == 200:
@@ -76,7 +81,7 @@ class Browser:
             return "login" if "ticket=" in page else f"FAILED login: {status}"
         if 'name="code"' not in page:
             return f"FAILED login: {status}"
-        status, page = self.submit(page, {"code": make_code()})
+        status, page = self.submit(page, {"code": code or make_code()})
         # A user without recovery codes gets a notice before the service.
         return "code" if self.cookies.get("TGC") else f"FAILED code: {status} {re.findall('(?s)id=.failure.*?<p>(.*?)</p>', page)}"
 
@@ -92,8 +97,9 @@ class Browser:
 class Users:
     """Browsers with sessions."""
 
-    def __init__(self, url: str, ca_file: Path) -> None:
-        self.url, self.ca_file = url, ca_file
+    def __init__(self, url: str, ca_file: Path, list_pods: Callable[[], list[str]] = list) -> None:
+        self.url, self.ca_file, self.list_pods = url, ca_file, list_pods
+        self.replays = 0
         self.mfa_users = cycle(MFA_USERS)
         self.browsers = [Browser(url, ca_file) for _ in range(12)]
         assert {browser.log_in("plain") for browser in self.browsers} == {"login"}
@@ -101,6 +107,18 @@ class Users:
     def check_sessions(self) -> None:
         outcomes = Counter(browser.visit() for browser in self.browsers)
         assert set(outcomes) == {"validation"}, outcomes
+
+    def log_in_and_replay(self, user: str) -> str:
+        """Logs in through the proxy, and then tries the same code at every pod."""
+        code = make_code()
+        outcome = Browser(self.url, self.ca_file).log_in(user, code)
+        pods = self.list_pods() if outcome == "code" else []
+        for pod in random.sample(pods, len(pods)):
+            replay = Browser(self.url, self.ca_file, pod).log_in(user, code)
+            if replay == "code":
+                return "FAILED: code accepted twice"
+            self.replays += replay.startswith("FAILED code: 401")
+        return outcome
 
     @contextmanager
     def under_load(self, with_codes: bool = True) -> Iterator[None]:
@@ -118,7 +136,7 @@ class Users:
 
         threads = [
             threading.Thread(target=repeat, args=(0.2, lambda: next(browsers).visit())),
-            threading.Thread(target=repeat, args=(1.0, lambda: Browser(self.url, self.ca_file).log_in(next(names)))),
+            threading.Thread(target=repeat, args=(1.0, lambda: self.log_in_and_replay(next(names)))),
         ]
         for thread in threads:
             thread.start()
@@ -128,6 +146,7 @@ class Users:
             stop.set()
             for thread in threads:
                 thread.join()
-            print("  load:", dict(Counter(outcomes)))
+            print("  load:", dict(Counter(outcomes)), "replays refused so far:", self.replays)
+        assert self.replays or not with_codes
         assert outcomes and not any(outcome.startswith("FAILED") for outcome in outcomes)
         self.check_sessions()

@@ -92,8 +92,9 @@ class Release:
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "castor-token"}, "stringData": {"token": token}}
         self.kubectl("apply", "-f-", given=json.dumps(secret))
 
-    def upgrade(self, **values: object) -> None:
-        run("helm", "-n", self.namespace, "upgrade", "--install", "castor", CHART, "-f-", given=json.dumps(self.values | values))
+    def upgrade(self, **values: object) -> str:
+        command = ["helm", "-n", self.namespace, "upgrade", "--install", "--force-conflicts", "castor", CHART, "-f-"]
+        return run(*command, given=json.dumps(self.values | values))
 
     def attempt(self, number: int, line: str, given: str = "") -> subprocess.CompletedProcess[str]:
         return attempt("kubectl", "-n", self.namespace, "exec", "-i", f"castor-{number}", "--", "castor", *line.split(), given=given)
@@ -108,6 +109,12 @@ class Release:
 
     def pods(self) -> dict[str, Any]:
         return {pod["metadata"]["name"]: pod for pod in json.loads(self.kubectl("get", "pods", "-o", "json"))["items"]}
+
+    def list_addresses(self) -> list[str]:
+        return self.kubectl("get", "pods", "-o", "jsonpath={.items[*].status.podIP}").split()
+
+    def wait_for_voters(self, count: int) -> None:
+        wait_until(f"{count} voters", lambda: len(self.status().get("voters", {}).get("names", [])) == count)
 
     def ready_pods(self) -> list[str]:
         pods = self.pods().items()
@@ -136,7 +143,7 @@ class Release:
     def log_users_in(self) -> load.Users:
         ca_file = self.place / "tls/tls.crt"
         wait_until("the Service", lambda: load.Browser(self.url, ca_file).send("/login")[0] == 200)
-        return load.Users(self.url, ca_file)
+        return load.Users(self.url, ca_file, self.list_addresses)
 
     def find_process(self, number: int) -> Path:
         """The folder of the server of a pod below /proc."""

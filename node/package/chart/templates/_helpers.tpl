@@ -1,6 +1,8 @@
 {{/* A node name has at most 32 characters, and the pod's number takes up to three. */}}
 {{- define "castor.name" -}}
-{{- $name := ternary .Release.Name (printf "%s-castor" .Release.Name) (contains "castor" .Release.Name) | replace "." "-" -}}
+{{- $chart := .Values.nameOverride | default "castor" -}}
+{{- $name := ternary .Release.Name (printf "%s-%s" .Release.Name $chart) (contains $chart .Release.Name) -}}
+{{- $name = .Values.fullnameOverride | default $name | replace "." "-" -}}
 {{- if gt (len $name) 29 -}}
 {{- printf "%s-%s" (trunc 22 $name | trimSuffix "-") (sha256sum $name | trunc 6) -}}
 {{- else -}}
@@ -9,7 +11,7 @@
 {{- end }}
 
 {{- define "castor.selector" -}}
-app.kubernetes.io/name: castor
+app.kubernetes.io/name: {{ .Values.nameOverride | default "castor" }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
@@ -30,30 +32,62 @@ terminationMessagePolicy: FallbackToLogsOnError
 resources:
   {{- toYaml .Values.resources | nindent 2 }}
 securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
+  {{- $defaults := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+  {{- include "castor.override" (list $defaults .Values.containerSecurityContext) | nindent 2 }}
 {{- end }}
 
-{{/* The settings that follow from the values. They override castor.toml. */}}
+{{/* The first map with the entries of the second. Null removes an entry. */}}
+{{- define "castor.override" -}}
+{{- $map := first . }}
+{{- range $key, $value := last . }}
+{{- if kindIs "invalid" $value }}
+{{- $_ := unset $map $key }}
+{{- else }}
+{{- $_ := set $map $key $value }}
+{{- end }}
+{{- end }}
+{{- toYaml $map }}
+{{- end }}
+
+{{/* Empty if an autoscaler owns the number. */}}
+{{- define "castor.replicas" -}}
+{{- if not (.Values.autoscaling).enabled }}{{ .Values.replicas | default "" }}{{ end }}
+{{- end }}
+
+{{/* The settings that depend on the number of replicas. They are in a file, so that running pods get them without a restart. */}}
+{{- define "castor.scale" -}}
+{{- $replicas := include "castor.replicas" . | default 3 | int }}
+{{- $voters := list }}
+{{- range until (ternary 3 1 (ge $replicas 3)) }}
+{{- $voters = append $voters (printf "%s-%d" (include "castor.name" $) .) }}
+{{- end -}}
+cluster.expect = {{ min $replicas 3 }}
+factors.voters = {{ toJson $voters }}
+{{- end }}
+
+{{/* Not empty if one of several pods is ready. Kubernetes might replace that one first. `helm template` cannot know. */}}
+{{- define "castor.hasLastPod" -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "castor.name" .) }}
+{{- if and (gt (dig "spec" "replicas" 0 $set | int) 1) (eq (dig "status" "readyReplicas" 0 $set | int) 1) }}true{{ end }}
+{{- end }}
+
+{{/* The other settings that follow from the values. They override castor.toml. */}}
 {{- define "castor.settings" -}}
 {{- $name := include "castor.name" . }}
-{{- $voters := list }}
-{{- range until (ternary 3 1 (ge (int .Values.replicas) 3)) }}
-{{- $voters = append $voters (printf "%s-%d" $name .) }}
-{{- end }}
+{{- $any := ternary "[::]" "0.0.0.0" (join "," .Values.trustedProxies | contains ":") }}
 CASTOR_KUBERNETES: "1"
+CASTOR_CONFIG: /etc/castor/config/castor.toml
+CASTOR_CONFIG_OVERRIDE: /etc/castor/config/scale.toml
 CASTOR_CLUSTER__NAME: {{ .Values.clusterName | quote }}
-CASTOR_CLUSTER__SEEDS: {{ $name }}-peers.{{ .Release.Namespace }}.svc:8445
-CASTOR_CLUSTER__EXPECT: {{ min .Values.replicas 3 | quote }}
+CASTOR_CLUSTER__SEEDS: {{ $name }}-peers.$(POD_NAMESPACE).svc:8445
+CASTOR_CLUSTER__LISTEN: "{{ $any }}:8445"
+CASTOR_CLUSTER__HANDOVER_TIMEOUT: {{ .Values.handoverSeconds | default 150 }}s
 CASTOR_CLUSTER__LEAVE_ON_STOP: "true"
-CASTOR_FACTORS__VOTERS: {{ toJson $voters | quote }}
-CASTOR_HTTP__LISTEN: 0.0.0.0:8443
+CASTOR_HTTP__LISTEN: "{{ $any }}:8443"
 CASTOR_HTTP__PUBLIC_URL: {{ .Values.publicUrl | quote }}
 CASTOR_HTTP__PREFIX: {{ include "castor.prefix" . | quote }}
 CASTOR_HTTP__TRUSTED_PROXIES: {{ toJson .Values.trustedProxies | quote }}
-CASTOR_OPS__LISTEN: 0.0.0.0:8444
+CASTOR_OPS__LISTEN: "{{ $any }}:8444"
 CASTOR_OPS__ALLOW: {{ toJson .Values.monitoring.allow | quote }}
 {{- with .Values.requestIdHeader }}
 CASTOR_HTTP__REQUEST_ID_HEADER: {{ quote . }}

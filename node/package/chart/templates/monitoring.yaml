@@ -8,6 +8,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "castor.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "castor.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}
@@ -32,6 +33,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "castor.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "castor.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}
@@ -46,6 +48,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "castor.name" . }}-dashboard
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "castor.labels" . | nindent 4 }}
     grafana_dashboard: "1"

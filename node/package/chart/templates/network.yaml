@@ -2,6 +2,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "castor.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "castor.labels" . | nindent 4 }}
 spec:
@@ -15,6 +16,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "castor.name" . }}-peers
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "castor.labels" . | nindent 4 }}
     app.kubernetes.io/component: peers
@@ -34,9 +36,16 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ include "castor.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "castor.labels" . | nindent 4 }}
-  annotations: {{ toJson .Values.ingress.annotations }}
+  annotations:
+    {{- /* A redirect repeats the service URL, and does not fit the default buffer of ingress-nginx. */}}
+    {{- $buffers := dict "nginx.ingress.kubernetes.io/proxy-buffer-size" "32k" "nginx.ingress.kubernetes.io/proxy-busy-buffers-size" "64k" }}
+    {{- if hasKey (.Values.ingress.annotations | default dict) "nginx.ingress.kubernetes.io/proxy-buffer-size" }}
+    {{- $buffers = dict }}
+    {{- end }}
+    {{- include "castor.override" (list $buffers .Values.ingress.annotations) | nindent 4 }}
 spec:
   {{- with .Values.ingress.className }}
   ingressClassName: {{ quote . }}
@@ -63,6 +72,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "castor.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "castor.labels" . | nindent 4 }}
 spec:

@@ -2,10 +2,20 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "castor.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "castor.labels" . | nindent 4 }}
 spec:
-  replicas: {{ .Values.replicas }}
+  {{- with include "castor.replicas" . }}
+  replicas: {{ . }}
+  {{- end }}
+  updateStrategy:
+    {{- if include "castor.hasLastPod" . }}
+    type: OnDelete
+    {{- else }}
+    type: RollingUpdate
+    rollingUpdate: {partition: 0}
+    {{- end }}
   serviceName: {{ include "castor.name" . }}-peers
   # A new cluster is ready only when most of its pods run.
   podManagementPolicy: Parallel
@@ -16,29 +26,24 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "castor.labels" . | nindent 8 }}
+        {{- merge (include "castor.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations:
-        kubectl.kubernetes.io/default-container: castor
-        checksum/settings: {{ sha256sum .Values.settings }}
-        {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- $annotations := dict "kubectl.kubernetes.io/default-container" "castor" "checksum/settings" (sha256sum .Values.settings) }}
+        {{- include "castor.override" (list $annotations .Values.podAnnotations) | nindent 8 }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: {{ .Values.handoverSeconds | default 150 | add 30 }}
       securityContext:
-        runAsNonRoot: true
-        seccompProfile:
-          type: RuntimeDefault
-        # Otherwise every start makes the node's private files readable for the group.
-        fsGroupChangePolicy: OnRootMismatch
-        {{- with .Values.podSecurityContext }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
+        {{- /* Without OnRootMismatch, every start makes the node's private files readable for the group. */}}
+        {{- $security := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") "fsGroupChangePolicy" "OnRootMismatch" }}
+        {{- include "castor.override" (list $security .Values.podSecurityContext) | nindent 8 }}
+      {{- $placement := pick .Values "nodeSelector" "tolerations" "affinity" "priorityClassName" "serviceAccountName" }}
+      {{- range $key, $value := set $placement "imagePullSecrets" .Values.image.pullSecrets }}
+      {{- with $value }}
+      {{ $key }}: {{ toJson . }}
+      {{- end }}
+      {{- end }}
       topologySpreadConstraints:
         {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
         - topologyKey: {{ . }}
@@ -53,6 +58,10 @@ spec:
         - name: join
           {{- include "castor.container" . | nindent 10 }}
           args: [join, --token-file, /token/token, --no-config, --cluster, {{ quote .Values.clusterName }}]
+          env:
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.namespace}}}
+            - name: CASTOR_INSTALLATION
+              value: {{ .Values.installation | default (printf "$(POD_NAMESPACE)/%s" (include "castor.name" .)) | quote }}
           volumeMounts:
             - {name: token, mountPath: /token, readOnly: true}
             - {name: pki, mountPath: /etc/castor/pki}
@@ -66,12 +75,15 @@ spec:
             {{- $_ := set $own .name true }}
             - {{ toJson . }}
             {{- end }}
+            {{- if not (hasKey $own "POD_NAMESPACE") }}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.namespace}}}
+            {{- end }}
             {{- range $name, $value := include "castor.settings" . | fromYaml }}
             {{- if not (hasKey $own $name) }}
             - {name: {{ $name }}, value: {{ quote $value }}}
             {{- end }}
             {{- end }}
-            {{- if .Values.zoneFromLabel }}
+            {{- if and .Values.zoneFromLabel (not (hasKey $own "CASTOR_NODE__ZONE")) }}
             - name: CASTOR_NODE__ZONE
               valueFrom:
                 fieldRef:
@@ -111,9 +123,10 @@ spec:
             {{- range $index, $secret := .Values.secrets }}
             - {name: secret-{{ $index }}, mountPath: /etc/castor/secrets/{{ $secret }}, readOnly: true}
             {{- end }}
+      # 288 is mode 0440. YAML parsers disagree about octal numbers.
       volumes:
         - name: token
-          secret: {secretName: {{ quote .Values.tokenSecret }}, defaultMode: 0440}
+          secret: {secretName: {{ quote .Values.tokenSecret }}, defaultMode: 288}
         # Each pod has a certificate of its own, so a ban does not affect the next pod of the same name.
         - name: pki
           emptyDir: {medium: Memory, sizeLimit: 1Mi}
@@ -127,7 +140,7 @@ spec:
         {{- end }}
         {{- with .Values.usersSecret }}
         - name: users
-          secret: {secretName: {{ quote . }}, defaultMode: 0440, items: [{key: users.toml, path: users.toml}]}
+          secret: {secretName: {{ quote . }}, defaultMode: 288, items: [{key: users.toml, path: users.toml}]}
         {{- end }}
         {{- with .Values.servicesConfigMap }}
         - name: services
@@ -135,15 +148,17 @@ spec:
         {{- end }}
         {{- with .Values.tlsSecret }}
         - name: tls
-          secret: {secretName: {{ quote . }}, defaultMode: 0440}
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
         {{- end }}
         {{- range $index, $secret := .Values.secrets }}
         - name: secret-{{ $index }}
-          secret: {secretName: {{ quote $secret }}, defaultMode: 0440}
+          secret: {secretName: {{ quote $secret }}, defaultMode: 288}
         {{- end }}
   {{- if .Values.persistence.enabled }}
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: state
       spec:
         accessModes: [ReadWriteOnce]
@@ -159,15 +174,18 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "castor.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "castor.labels" . | nindent 4 }}
 data:
   castor.toml: {{ quote .Values.settings }}
+  scale.toml: {{ include "castor.scale" . | quote }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "castor.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "castor.labels" . | nindent 4 }}
 spec:
@@ -175,3 +193,22 @@ spec:
   selector:
     matchLabels:
       {{- include "castor.selector" . | nindent 6 }}
+{{- if (.Values.autoscaling).enabled }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  name: {{ include "castor.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "castor.labels" . | nindent 4 }}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ include "castor.name" . }}}
+  minReplicas: {{ .Values.autoscaling.minReplicas }}
+  maxReplicas: {{ .Values.autoscaling.maxReplicas }}
+  metrics:
+    - type: Resource
+      resource:
+        name: cpu
+        target: {type: AverageValue, averageValue: {{ quote .Values.autoscaling.cpuPerPod }}}
+{{- end }}
