@@ -165,7 +165,7 @@ impl Voters {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BlockedChange {
-    /// `targets_differ`, `old_release`, `not_ready`, `no_quorum` or `minority`.
+    /// `targets_differ`, `old_release`, `not_ready`, `not_stored`, `no_quorum` or `minority`.
     pub reason: String,
     pub detail: String,
     pub remedy: String,

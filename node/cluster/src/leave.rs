@@ -19,17 +19,20 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than the longest `cluster.drain_timeout`, for which open requests may keep the process running.
 const STOP_MAX: Duration = Duration::from_secs(660);
 
-/// Tells the peers that this node will not come back. Returns whether one of them has heard it.
-pub async fn announce(questions: &Questions, handle: &Handle) -> bool {
+/// Tells the peers that this node will not come back.
+pub async fn announce(questions: &Questions, handle: &Handle) {
     let subject = if is_voter(handle, handle.node()) {
         RETIRE
     } else {
         ABOUT
     };
     let answers = questions.ask_all::<bool>(subject, &(), TIMEOUT).await;
-    answers
+    let confirmed = answers
         .into_values()
-        .any(|answer| matches!(answer, Ok(true)))
+        .any(|answer| matches!(answer, Ok(true)));
+    if subject == ABOUT {
+        tracing::info!(confirmed, "leaving the cluster");
+    }
 }
 
 /// Answers the announcements of peers from now on.

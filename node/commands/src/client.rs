@@ -71,7 +71,11 @@ fn socket(node: &NodeArgs, variable: Option<OsString>) -> Result<PathBuf, Failur
         file: Some(file.clone()),
         // Whoever asks may sit on a machine whose name is no node's.
         set: vec!["node.name=any".to_owned()],
-        ..Sources::default()
+        // The file of a container is complete only with its environment.
+        ..match std::env::var_os(config::FILE_VARIABLE) {
+            Some(own) if *file == own => Sources::with_environment(None, Vec::new()),
+            _ => Sources::default(),
+        }
     };
     let loaded = config::load(&sources).map_err(|error| Failure::Usage(error.to_string()))?;
     Ok(loaded.config.ops.admin_socket)

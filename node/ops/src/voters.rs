@@ -62,6 +62,11 @@ fn explain(blocked: &ChangeBlocked, has_list: bool) -> BlockedChange {
             format!("The voters have no majority. Unreachable, or without stored state: {nodes}."),
             RECOVER,
         ),
+        ChangeBlocked::NotStored(nodes) => (
+            "not_stored",
+            format!("The change of voters was not stored by {nodes}."),
+            "Make node.state_folder writable there, or free some space.",
+        ),
         ChangeBlocked::Minority => (
             "minority",
             "The first voter list waits for a majority of all nodes and seeds.".to_owned(),

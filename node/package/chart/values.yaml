@@ -29,10 +29,12 @@ autoscaling:
 handoverSeconds: 150
 # How long an update waits after each pod. A voter that could not recover its votes needs 66 s before it votes again.
 minReadySeconds: 70
+# With OnDelete, an update replaces only the pods that you delete. Use it to repair a release in which pods are not ready.
+updateStrategy: RollingUpdate
 
 image:
   repository: castor
-  # Defaults to the version of the chart.
+  # Defaults to the version of the chart. It must be 0.3.0 or later.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []

@@ -58,12 +58,7 @@ impl Assembly {
             routers,
             reloader,
         } = self;
-        let votes = shared.questions.clone().map(|questions| {
-            vote_recovery::answer(&questions, &shared.handle);
-            castor_cluster::leave::answer(&questions, &shared.handle);
-            questions.open();
-            tokio::spawn(vote_recovery::follow(questions, shared.handle.clone()))
-        });
+        let votes = start_voting(shared);
         let (handle, operators) = (&shared.handle, &routers.operators);
         let changes = shared.people.directories.changes();
         let troubles = directories::Troubles::new(&shared.metrics.degraded);
@@ -117,13 +112,28 @@ impl Assembly {
             .chain(generations)
             .chain(peaks)
             .chain(votes)
-            .chain(
-                shared
-                    .voters
-                    .clone()
-                    .map(|voters| tokio::spawn(voters.follow())),
-            )
             .chain([advice])
             .collect()
     }
+}
+
+/// Answers the peers from now on, and starts the tasks of a voter.
+fn start_voting(shared: &Shared) -> Vec<JoinHandle<()>> {
+    let Some(questions) = shared.questions.clone() else {
+        return Vec::new();
+    };
+    vote_recovery::answer(&questions, &shared.handle);
+    castor_cluster::leave::answer(&questions, &shared.handle);
+    questions.open();
+    let mut tasks = vec![tokio::spawn(vote_recovery::follow(
+        questions,
+        shared.handle.clone(),
+    ))];
+    tasks.extend(
+        shared
+            .voters
+            .clone()
+            .map(|voters| tokio::spawn(voters.follow())),
+    );
+    tasks
 }

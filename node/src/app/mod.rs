@@ -331,11 +331,7 @@ impl App {
             .as_ref()
             .filter(|_| is_drained && cluster.leave_on_stop)
         {
-            let confirmed = castor_cluster::leave::announce(questions, &self.handle).await;
-            tracing::info!(
-                confirmed,
-                "leaving the cluster, unless this node remains a voter"
-            );
+            castor_cluster::leave::announce(questions, &self.handle).await;
         }
     }
 }

@@ -140,12 +140,7 @@ impl Shared {
         let limit = LimitMetrics::register(registry)?;
         let tickets = Tickets::new(handle.clone(), live.clone()).counting(limit);
         let network = documents.clone().zip(questions.clone());
-        let voters = base
-            .voter_file
-            .zip(network.clone())
-            .map(|(file, (documents, questions))| {
-                Voters::new(file, handle.clone(), live.clone(), questions, documents)
-            });
+
         let network = network.map(|(documents, questions)| Network {
             outbound: outbound.clone(),
             documents,
@@ -164,13 +159,12 @@ impl Shared {
             letters: vec![Arc::new(saml.clone()), Arc::new(oidc.clone())],
         });
         let parts = key_parts(&handle, &live, &rng, documents.as_ref());
-        let keys = Keeper::start(checked.keys.clone(), parts, registry);
         let record = |_| recorder(checked, &live, &audit, (&handle, &metrics));
         let recorder = documents.as_ref().map(record);
         Ok(Self {
-            voters,
+            voters: open_voters(base.voter_file, documents.as_ref(), &live),
             recorder: recorder.transpose()?,
-            keys: keys?,
+            keys: Keeper::start(checked.keys.clone(), parts, registry)?,
             snapshots: Snapshots::new(&live.load(), handle.clone(), rng.clone()),
             people: People::new(checked, &outbound, registry)?,
             upstreams: upstreams?,
@@ -195,6 +189,14 @@ impl Shared {
             mail_pauses: base.mail_pauses,
         })
     }
+}
+
+fn open_voters(
+    file: Option<VoterFile>,
+    documents: Option<&Documents>,
+    live: &Live,
+) -> Option<Voters> {
+    Some(Voters::new(file?, live.clone(), documents?.clone()))
 }
 
 fn key_parts(

@@ -280,9 +280,9 @@ def scale_voters(place: Path) -> None:
 
 def recover_voters(place: Path) -> None:
     """After kubectl has scaled below the majority, the pod names the command. Commands read the server's settings."""
-    with Release(place, handoverSeconds=5, zoneFromLabel=True) as release:
+    with Release(place, handoverSeconds=5, zoneFromLabel=True, trustedProxies=[HOST, "fd00::/64"]) as release:
         users = start_with_factors(release, 3)
-        assert "mfa599" in release.castor("config show")
+        assert "mfa599" in release.castor("config show") and "mfa599" in release.castor("config show --running")
         release.kubectl("scale", "statefulset/castor", "--replicas=1")
         wait_until("the advice", lambda: "castor voters recover" in release.attempt(0, "status").stdout)
         release.castor("voters recover")

@@ -345,7 +345,7 @@ fn a_backup_passes_through_standard_output_and_input() {
 
 #[test]
 fn a_state_folder_of_another_token_is_refused_and_left_as_it_is() {
-    // Release 0.2 wrote the file `keys` only after a rotation.
+    // Release 0.2 wrote the file `keys` only after a rotation, and ignored that of another ring.
     for has_keys_file in [true, false] {
         let house = House::new();
         let token = new_token(&house, &[]);
@@ -366,6 +366,9 @@ fn a_state_folder_of_another_token_is_refused_and_left_as_it_is() {
         );
         assert_eq!(house.at("cas1/state/keys").exists(), has_keys_file);
 
+        if !has_keys_file {
+            house.write("cas1/state/keys", "castor-keys-v1\norigin 00000001\n");
+        }
         succeed(join(&house, "cas1", &token, &["--force"]));
         let again = house.configured("cas1").start();
         again.until_ready();

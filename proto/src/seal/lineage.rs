@@ -13,8 +13,8 @@ const TOKEN_ROUND: &str = "# token replacement round:";
 pub struct Lineage {
     /// Earlier keys of the same cluster. By them, a node that was away recognizes the file as its own.
     pub former_keys: BTreeSet<KeyId>,
-    /// For join keys, the round of `castor token renew` that wrote them.
-    pub token_round: Option<u8>,
+    /// For join keys, the round of `castor token renew` that wrote them, and its date.
+    pub token_round: Option<(u8, crate::ids::WallMs)>,
 }
 
 impl Lineage {
@@ -33,7 +33,10 @@ impl Lineage {
                 .filter_map(|id| u32::from_str_radix(id, 16).ok())
                 .map(KeyId)
                 .collect(),
-            token_round: words(TOKEN_ROUND).find_map(|round| round.parse().ok()),
+            token_round: words(TOKEN_ROUND).find_map(|word| {
+                let (round, date) = word.split_once('@')?;
+                Some((round.parse().ok()?, date.parse().ok()?))
+            }),
         }
     }
 }
@@ -45,7 +48,8 @@ impl fmt::Display for Lineage {
             let ids: Vec<String> = self.former_keys.iter().map(ToString::to_string).collect();
             writeln!(f, "{FORMER_KEYS} {}", ids.join(" "))?;
         }
-        self.token_round
-            .map_or(Ok(()), |round| writeln!(f, "{TOKEN_ROUND} {round}"))
+        self.token_round.map_or(Ok(()), |(round, date)| {
+            writeln!(f, "{TOKEN_ROUND} {round}@{date}")
+        })
     }
 }

@@ -10,8 +10,8 @@ const FLOORS: [(&str, &[&[&str]]); 3] = [
         "node/cluster/src/",
         &[
             &["testing"],
-            &["snapshot", "keys"],
-            &["tickets", "documents", "vote_recovery", "leave"],
+            &["snapshot", "keys", "voters"],
+            &["tickets", "documents", "vote_recovery", "leave", "handover"],
             &["questions"],
         ],
     ),

@@ -181,6 +181,14 @@ async fn answer(stream: &mut SendStream, answer: &HelloAnswer) -> Option<()> {
     stream.finish().ok()
 }
 
+/// A certificate without an installation fits any, so that clusters can be upgraded and hosts can join.
+fn is_of_this_installation(shared: &Shared, certificate: &CertificateDetails) -> bool {
+    let own = shared.credentials.borrow().installation.clone();
+    let both = own.zip(certificate.installation(&shared.cluster));
+    certificate.names.contains(&cluster_host(&shared.cluster))
+        && both.is_none_or(|(own, theirs)| own == theirs)
+}
+
 async fn judge(
     shared: &Shared,
     hello: &Hello,
@@ -190,17 +198,7 @@ async fn judge(
     if !hello.is_bounded() {
         return Err(Refusal::Malformed);
     }
-    let ours = certificate.names.contains(&cluster_host(&shared.cluster));
-    let installations = shared
-        .credentials
-        .borrow()
-        .installation
-        .clone()
-        .zip(certificate.installation(&shared.cluster));
-    if hello.cluster != shared.cluster_tag
-        || !ours
-        || installations.is_some_and(|(own, theirs)| own != theirs)
-    {
+    if hello.cluster != shared.cluster_tag || !is_of_this_installation(shared, certificate) {
         return Err(Refusal::OtherCluster);
     }
     if !certificate

@@ -57,6 +57,14 @@ fn fenced_peer(peer: &Member, reason: &str) {
     );
 }
 
+fn log_bootstrapped(status: &crate::engine::BootstrapStatus) {
+    tracing::info!(
+        tickets = status.entries,
+        millis = status.elapsed / 1_000,
+        "bootstrapped from peers"
+    );
+}
+
 fn starts_without_nodes() {
     // Log reference: cluster/unreached | Only empty nodes have met, and the wait for the others has ended | Reconnect the nodes
     // that `castor status` names, and do not restart them: their sessions return with the connection
@@ -98,11 +106,7 @@ pub(super) fn event(event: &Event) {
             seconds_left = status.left.map(|left| left.div_ceil(1_000_000)),
             "bootstrapping from peers"
         ),
-        Event::Bootstrapped(status) => tracing::info!(
-            tickets = status.entries,
-            millis = status.elapsed / 1_000,
-            "bootstrapped from peers"
-        ),
+        Event::Bootstrapped(status) => log_bootstrapped(status),
         Event::StartBlocked(why) => start_blocked(*why),
         Event::StartsWithoutNodes => starts_without_nodes(),
         Event::Drained => tracing::info!("drained"),

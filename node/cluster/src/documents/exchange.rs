@@ -333,7 +333,7 @@ impl Documents {
     async fn read_whole(&self, node: &NodeName, round: u32) -> Option<Found> {
         let fetched = timeout(LIMIT, self.fetch(node)).await;
         let error = match fetched {
-            Ok(Ok(())) => return Some(Found::All),
+            Ok(Ok(_)) => return Some(Found::All),
             Ok(Err(error)) => error,
             Err(_) => anyhow::anyhow!("it takes longer than {} s", LIMIT.as_secs()),
         };
@@ -349,8 +349,9 @@ impl Documents {
         is_older.then_some(Found::Nothing)
     }
 
-    /// Takes what another node has and this one lacks.
-    pub(super) async fn fetch(&self, node: &NodeName) -> anyhow::Result<()> {
+    /// Takes what another node has and this one lacks. Returns why some of it is not on the disk.
+    pub(super) async fn fetch(&self, node: &NodeName) -> anyhow::Result<Option<DiskError>> {
+        let mut unstored = None;
         let questions = &self.0.questions;
         let mut last = None;
         loop {
@@ -367,15 +368,20 @@ impl Documents {
             };
             let is_last = !is_part || summary.len() < SUMMARY_MAX;
             last = summary.last().map(|(id, _)| id.clone());
-            self.fetch_all(node, summary).await?;
+            unstored = self.fetch_all(node, summary).await?.or(unstored);
             if is_last {
-                return Ok(());
+                return Ok(unstored);
             }
         }
     }
 
     /// Takes the documents of a summary that this node lacks.
-    async fn fetch_all(&self, node: &NodeName, summary: Vec<(Id, String)>) -> anyhow::Result<()> {
+    async fn fetch_all(
+        &self,
+        node: &NodeName,
+        summary: Vec<(Id, String)>,
+    ) -> anyhow::Result<Option<DiskError>> {
+        let mut unstored = None;
         let summary: Option<Vec<(Id, u128)>> = summary
             .into_iter()
             .map(|(id, digest)| Some((id, u128::from_str_radix(&digest, 16).ok()?)))
@@ -391,13 +397,13 @@ impl Documents {
                 let Reply::Given(texts, more) = given else {
                     bail!("it gave the answer to another question");
                 };
-                self.store_received(&texts).await?;
+                unstored = self.store_received(&texts).await?.or(unstored);
                 got += texts.len();
                 if !more || texts.is_empty() {
                     break;
                 }
             }
         }
-        Ok(())
+        Ok(unstored)
     }
 }

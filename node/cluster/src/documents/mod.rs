@@ -333,6 +333,10 @@ impl Documents {
         judges.insert(kind, judge);
     }
 
+    pub(crate) fn transport(&self) -> (Handle, Questions) {
+        (self.0.handle.clone(), self.0.questions.clone())
+    }
+
     /// All documents.
     pub fn versions(&self) -> &SharedVersions {
         &self.0.versions

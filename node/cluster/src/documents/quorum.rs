@@ -68,6 +68,10 @@ impl Documents {
                     return Ok(());
                 }
             }
+            let voters = &self.0.handle.reachability().voters;
+            if !voters.is_changing && voters.blocked.is_some() {
+                break;
+            }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         Err(ChangeRefusal::NotReady)
@@ -120,8 +124,17 @@ impl Documents {
         }
     }
 
+    /// Whether received documents are kept only in memory.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.0
+            .store
+            .lock()
+            .is_ok_and(|store| store.closed().is_some())
+    }
+
     /// Copies all documents of the old voters that this node lacks.
     pub(crate) async fn copy_from(&self, sources: &[NodeName]) -> anyhow::Result<()> {
+        anyhow::ensure!(!self.is_read_only(), "the store is read-only");
         for node in sources.iter().filter(|node| *node != self.0.handle.node()) {
             let state = self
                 .0
@@ -129,8 +142,10 @@ impl Documents {
                 .ask(node, ABOUT, &Question::VoterState, PATIENCE)
                 .await?;
             let own = self.0.versions.read().digest();
-            if !matches!(state, Reply::VoterState { digest, .. } if digest == own) {
-                self.fetch(node).await?;
+            if !matches!(state, Reply::VoterState { digest, .. } if digest == own)
+                && let Some(unstored) = self.fetch(node).await?
+            {
+                return Err(unstored.into());
             }
         }
         Ok(())

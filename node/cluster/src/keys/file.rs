@@ -28,15 +28,19 @@ impl ForeignState {
     }
 }
 
-/// Reads the file, and puts it together with the key file that the node was set up with.
+/// Reads the file, and puts it together with the key file that the node was set up with. `None` if they are unrelated.
 ///
 /// # Errors
-/// The file cannot be read, or [`ForeignState`].
-pub(super) fn open(path: &Path, ring: &KeyRing, lineage: &Lineage) -> anyhow::Result<State> {
+/// The file cannot be read.
+pub(super) fn open(
+    path: &Path,
+    ring: &KeyRing,
+    lineage: &Lineage,
+) -> anyhow::Result<Option<State>> {
     let fresh = State::of_ring(ring);
     let text = match read_bounded(path) {
         Ok(text) => Zeroizing::new(text),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(fresh),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Some(fresh)),
         Err(error) => return Err(error).with_context(|| path.display().to_string()),
     };
     let (mut stored, origin) = parse(&text).with_context(|| path.display().to_string())?;
@@ -47,14 +51,14 @@ pub(super) fn open(path: &Path, ring: &KeyRing, lineage: &Lineage) -> anyhow::Re
         .chain(lineage.former_keys.iter().copied())
         .any(is_known)
     {
-        bail!(ForeignState::of_file(path));
+        return Ok(None);
     }
     // What the cluster has removed since, however long ago, stays so.
     let new = |fact: &Fact| !matches!(fact, Fact::Key(held) if origin.contains(&held.key.id()));
     for fact in fresh.facts().filter(new) {
         stored.learn(fact);
     }
-    Ok(stored)
+    Ok(Some(stored))
 }
 
 /// The state, and the keys that the node was set up with.
@@ -120,7 +124,7 @@ mod tests {
     use super::*;
 
     fn open(path: &Path, ring: &KeyRing) -> anyhow::Result<State> {
-        super::open(path, ring, &Lineage::default())
+        super::open(path, ring, &Lineage::default()).map(Option::unwrap)
     }
 
     fn ring(id: u32) -> KeyRing {
@@ -172,12 +176,17 @@ mod tests {
         };
         state.learn(Fact::Ban(NodeName::parse("n3").unwrap(), ban));
         write(&path, &state, &[KeyId(1)]).unwrap();
-        assert!(open(&path, &ring(5)).unwrap_err().is::<ForeignState>());
+        assert!(
+            super::open(&path, &ring(5), &Lineage::default())
+                .unwrap()
+                .is_none()
+        );
         let later = super::open(
             &path,
             &ring(5),
             &Lineage::parse("# former keys: 00000002 00000004"),
         )
+        .unwrap()
         .unwrap();
         assert_eq!((later.in_order().len(), later.banned().count()), (3, 1));
         assert_eq!(open(&path, &ring(1)).unwrap().in_order().len(), 2);

@@ -39,21 +39,28 @@ impl Keeper {
         .await;
     }
 
-    /// Whether all nodes have completed the replacement of a token, and still encrypt with a key that it could obtain.
-    fn uses_key_of_replaced_token(&self) -> bool {
-        let join = self
-            .0
-            .join
-            .borrow()
-            .clone()
-            .filter(|join| join.round == Some(Lineage::LAST_ROUND));
-        let state = self.state();
-        let is_exposed = join.zip(state.current()).is_some_and(|(join, current)| {
-            let replaced_at = join.ring.current().key().created();
-            // With a date from the future, every review would rotate.
-            (current.key.created()..self.0.handle.date_now()).contains(&replaced_at)
-        });
-        is_exposed && self.0.handle.board().tokens(self.0.handle.node()).len() == 1
+    /// Once all nodes have completed the replacement of a token, rotates the keys that the old one could obtain.
+    async fn rotate_after_token_replacement(&self) -> Result<(), KeyChangeError> {
+        let round = self.0.join.borrow().as_ref().and_then(|join| join.round);
+        let Some((Lineage::LAST_ROUND, replaced_at)) = round else {
+            return Ok(());
+        };
+        // With a date from the future, every review would rotate.
+        if replaced_at >= self.0.handle.date_now()
+            || self.0.handle.board().tokens(self.0.handle.node()).len() > 1
+        {
+            return Ok(());
+        }
+        if self
+            .state()
+            .current()
+            .is_some_and(|current| current.key.created() <= replaced_at)
+        {
+            let key = self.install_within(PATIENCE).await?;
+            self.use_key(key, PATIENCE).await?;
+            tracing::info!(%key, "rotated the cluster key, because the join token was replaced");
+        }
+        self.rotate_data_key(replaced_at).await.map(drop)
     }
 
     /// Takes in what the others tell, and looks after the age of the keys.
@@ -124,17 +131,13 @@ impl Keeper {
             .zip(age)
             .is_some_and(|(limit, age)| age > limit.as_millis());
         let done = async {
-            if self.uses_key_of_replaced_token() {
-                let key = self.install_within(PATIENCE).await?;
-                self.use_key(key, PATIENCE).await?;
-                self.rotate_data_key(u64::MAX).await?;
-                tracing::info!(%key, "rotated the cluster key and the data key, because the join token was replaced");
-            } else if is_due {
+            if is_due {
                 let key = self.install_within(PATIENCE).await?;
                 self.use_key(key, PATIENCE).await?;
                 tracing::info!(%key, "rotated the cluster key, because it reached the age in \
                      cluster.rotate_keys_after");
             }
+            self.rotate_after_token_replacement().await?;
             let removed = self.tidy().await?;
             for key in removed {
                 tracing::info!(%key, "removed a cluster key that is no longer needed");

@@ -24,6 +24,7 @@ pub struct Stored {
     pub(super) state: State,
     pub(super) join: Option<JoinKeys>,
     pub(super) lineage: Lineage,
+    has_foreign_file: bool,
     ring: Arc<KeyRing>,
 }
 
@@ -35,6 +36,10 @@ impl Stored {
     pub fn open(config: &Config, ring: &KeyRing, lineage: &Lineage) -> anyhow::Result<Self> {
         let path = config.node.state_folder.join("keys");
         let state = file::open(&path, ring, lineage)?;
+        let (has_foreign_file, state) = (
+            state.is_none(),
+            state.unwrap_or_else(|| State::of_ring(ring)),
+        );
         let origin = ring.iter().map(KeyEntry::id).collect();
         let ring = state.ring().context("no key is in use")?;
         let join = read_join_keys(config)?;
@@ -44,21 +49,35 @@ impl Stored {
             state,
             join,
             lineage: lineage.clone(),
+            has_foreign_file,
             ring: Arc::new(ring),
         })
     }
 
-    /// Adopts a folder without the file `keys`, as releases before 0.3 left it, only if its secrets are of this ring.
+    /// Checks that the state folder belongs to this ring. Releases before 0.3 may have left no file `keys`, or that of an earlier
+    /// ring. Such a folder is adopted if its secrets open.
     ///
     /// # Errors
     /// [`ForeignState`]
     pub fn check_documents(&self, documents: &documents::Stored) -> Result<(), ForeignState> {
         let wrapping = documents.wrapping_keys();
         let is_own = |id: &KeyId| self.state.has_met(*id) || self.lineage.former_keys.contains(id);
-        match self.path.exists() || wrapping.is_empty() || wrapping.iter().any(is_own) {
-            true => Ok(()),
-            false => Err(ForeignState::of_file(&self.path)),
-        }
+        let has_own_secrets = wrapping.iter().any(is_own);
+        let is_adopted = match self.has_foreign_file {
+            true => {
+                has_own_secrets
+                    && std::fs::rename(
+                        &self.path,
+                        self.path
+                            .with_extension(format!("before-{}", self.ring.current().id())),
+                    )
+                    .is_ok()
+            }
+            false => has_own_secrets || wrapping.is_empty() || self.path.exists(),
+        };
+        is_adopted
+            .then_some(())
+            .ok_or_else(|| ForeignState::of_file(&self.path))
     }
 
     /// Tells the network whom to admit. Call it before any peer can connect.
@@ -97,7 +116,7 @@ pub(super) fn read_join_keys(config: &Config) -> anyhow::Result<Option<JoinKeys>
 #[derive(Clone, Debug)]
 pub(super) struct JoinKeys {
     pub(super) ring: Arc<KeyRing>,
-    pub(super) round: Option<u8>,
+    pub(super) round: Option<(u8, u64)>,
 }
 
 impl JoinKeys {
@@ -105,7 +124,7 @@ impl JoinKeys {
     pub(super) fn label(&self) -> String {
         let id = self.ring.current().id();
         match self.round {
-            Some(round) => format!("{id} (round {round})"),
+            Some((round, _)) => format!("{id} (round {round})"),
             None if self.ring.iter().count() > 1 => format!("{id} (being replaced)"),
             None => id.to_string(),
         }

@@ -89,7 +89,7 @@ impl Replica {
 
     async fn decide_once(&self, once: Once, attempt: &str, deciders: &Deciders) -> UsedOnce {
         let claim = ClaimId(short(attempt.as_bytes()));
-        let began = timer_now();
+        let (began, mut is_retry) = (timer_now(), false);
         let outcome = loop {
             let outcome = self.handle.use_once(once, deciders.clone(), claim).await;
             let may_retry = matches!(outcome, ClaimOutcome::NoQuorum)
@@ -97,10 +97,13 @@ impl Replica {
             if !may_retry || began.elapsed() > CHANGE_WAIT {
                 break outcome;
             }
+            is_retry = true;
             tokio::time::sleep(RETRY_PAUSE).await;
         };
         match outcome {
             ClaimOutcome::Won(_) | ClaimOutcome::Replayed(_) => UsedOnce::Won,
+            // The handover may have reported this very attempt as a use.
+            ClaimOutcome::Expired if is_retry => UsedOnce::Undecided,
             ClaimOutcome::Lost | ClaimOutcome::Expired => UsedOnce::Lost,
             ClaimOutcome::NoQuorum | ClaimOutcome::Unknown | ClaimOutcome::Destroyed => {
                 UsedOnce::Undecided

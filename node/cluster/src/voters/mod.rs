@@ -57,13 +57,8 @@ pub struct Voters {
 
 impl Voters {
     /// Answers the peers from now on.
-    pub fn new(
-        file: VoterFile,
-        handle: Handle,
-        config: Live,
-        questions: Questions,
-        documents: Documents,
-    ) -> Self {
+    pub fn new(file: VoterFile, config: Live, documents: Documents) -> Self {
+        let (handle, questions) = documents.transport();
         let voters = Self {
             handle,
             config,
@@ -224,6 +219,13 @@ impl Voters {
             self.documents.copy_from(sources).await.ok()?;
         }
         let needs_disk = request.step != VoterStep::Poll;
+        if matches!(request.step, VoterStep::Prepare(_)) {
+            if self.documents.is_read_only() {
+                return None;
+            }
+            // A trial write, so that no voter stops for a successor with a full disk.
+            self.file.lock().await.is_stored = false;
+        }
         match self.step(VoterEvent::Request(request)).await? {
             (VoterAction::Reply(reply), is_stored) if is_stored || !needs_disk => Some(*reply),
             _ => None,

@@ -11,11 +11,12 @@ authority=/etc/castor/pki/ca.pem
 if [ -e "$authority" ] && ! grep -qxF -e "$(grep -v -e '^-' "$authority" | tail -n 1)" pki/ca.pem; then
   [ "$replace" != no ] || fail "this host belongs to a cluster with another CA. Copy that cluster's setup folder next to the plan and write the \
 archives again. To move the host to the new cluster, run install --replace"
-  # A node refuses the state of another cluster. Keep it, because it may be the last copy.
+  # A node refuses the state of another key ring. Keep it with its keys, because it may be the last copy.
   systemctl stop castor 2>/dev/null || true
-  if [ -d /var/lib/castor ]; then
+  if [ -d /var/lib/castor ] && ! grep -owE '[0-9a-f]{8}' pki/keyring | grep -qswFf - /etc/castor/pki/keyring /var/lib/castor/keys; then
     aside=$(mktemp -d /var/lib/castor/replaced.XXXXXX)
     find /var/lib/castor -mindepth 1 -maxdepth 1 ! -name 'replaced.*' ! -name lost+found -exec mv -t "$aside" {} +
+    cp -a /etc/castor/pki "$aside/pki"
     echo "moved the state of the old cluster to $aside"
   fi
 fi

@@ -15,7 +15,7 @@ fn path(authority: &Path) -> PathBuf {
 }
 
 /// The voters of the last run; none for a new cluster. Releases before 0.3 kept no file, and chose the first names.
-pub(super) fn read_previous(authority: &Path) -> anyhow::Result<VoterSet> {
+pub(super) fn read_previous(authority: &Path, plan: &Plan) -> anyhow::Result<VoterSet> {
     let path = path(authority);
     if path.exists() {
         let text = castor_config::source::read_bounded(&path)
@@ -31,6 +31,9 @@ pub(super) fn read_previous(authority: &Path) -> anyhow::Result<VoterSet> {
         .filter(|entry| entry.path().join("node.pem").exists())
         .filter_map(|entry| NodeName::parse(entry.file_name().to_str()?).ok())
         .collect();
+    // The folders of removed nodes stay.
+    let planned = nodes.select(|node| plan.nodes.contains_key(node));
+    let nodes = if planned.len() >= 3 { planned } else { nodes };
     Ok(nodes
         .iter()
         .take(count_voters(nodes.len()))

@@ -115,7 +115,7 @@ impl Folder<'_> {
         make_folder(self.dir)?;
         let previous = from
             .and_then(Common::voters)
-            .map_or_else(|| voters::read_previous(&self.authority()), Ok)?;
+            .map_or_else(|| voters::read_previous(&self.authority(), self.plan), Ok)?;
         let voters = voters::choose(self.plan, &previous);
         let mut notes = from.map_or(Ok(Vec::new()), |common| self.take_over(common, &voters))?;
         let mut made = self.secrets()?;

@@ -142,14 +142,7 @@ fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, V
     if !args.force {
         check_existing_files(args, token)?;
     }
-    let node = match (&args.name, setting("node", "name"), &token.identity) {
-        (Some(name), ..) => name.clone(),
-        (None, Some(name), _) => NodeName::parse(name)?,
-        (None, None, Identity::Node { name, .. }) => NodeName::parse(name)?,
-        (None, None, Identity::Signer { .. }) => {
-            host_node_name().map_err(|says| anyhow!("--name: {says}"))?
-        }
-    };
+    let node = choose_name(args, setting("node", "name"), token)?;
     let file = |name: &str, text: String, is_secret| NewFile {
         path: args.dir.join(name),
         text,
@@ -200,6 +193,21 @@ fn plan(args: &JoinArgs, token: &Token, now: u64) -> anyhow::Result<(NodeName, V
         planned.extend(plan_other_files(args, token));
     }
     Ok((node, planned))
+}
+
+fn choose_name(
+    args: &JoinArgs,
+    configured: Option<&str>,
+    token: &Token,
+) -> anyhow::Result<NodeName> {
+    Ok(match (&args.name, configured, &token.identity) {
+        (Some(name), ..) => name.clone(),
+        (None, Some(name), _) => NodeName::parse(name)?,
+        (None, None, Identity::Node { name, .. }) => NodeName::parse(name)?,
+        (None, None, Identity::Signer { .. }) => {
+            host_node_name().map_err(|says| anyhow!("--name: {says}"))?
+        }
+    })
 }
 
 fn check_existing_files(args: &JoinArgs, token: &Token) -> anyhow::Result<()> {

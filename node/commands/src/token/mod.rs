@@ -345,7 +345,7 @@ fn renew(mut token: Token, now: u64, rng: &Rng) -> anyhow::Result<(Token, &'stat
     token.identity = Identity::Signer { ca, next };
     token.keyring = set_lineage(&token.keyring, &lineage)?;
     let round = Lineage {
-        token_round: Some(round),
+        token_round: Some((round, now)),
         ..Lineage::default()
     };
     token.join_keyring = token

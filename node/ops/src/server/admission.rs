@@ -1,7 +1,12 @@
 //! Makes connections and large request bodies wait while their share of the memory is in use.
 
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
 
+use axum::body::Body;
+use bytes::Bytes;
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::capacity::MemoryBudget;
@@ -44,20 +49,87 @@ impl Admission {
         self.connections.available_permits() < self.spare_connections
     }
 
-    /// `None` for a small body. One of unknown length is taken for the longest.
-    pub(super) fn admit_body(
-        &self,
-        length: Option<u64>,
-    ) -> Option<impl Future<Output = Option<OwnedSemaphorePermit>> + use<>> {
-        let length = Some(length.unwrap_or(u64::MAX)).filter(|length| *length > SMALL_BODY)?;
-        let (bodies, kib) = (
-            Arc::clone(&self.bodies),
-            to_kib(length.saturating_mul(COPIES)).min(self.body_kib_max),
-        );
-        Some(async move { bodies.acquire_many_owned(kib).await.ok() })
+    /// Makes a body wait for its share once it has proved large. One of unknown length is taken for the longest.
+    pub(super) fn admit_body(&self, body: Body) -> (Body, Option<BodyShare>) {
+        let length = body.size_hint().exact().unwrap_or(u64::MAX);
+        if length <= SMALL_BODY {
+            return (body, None);
+        }
+        let (bodies, share) = (Arc::clone(&self.bodies), BodyShare::default());
+        let kib = to_kib(length.saturating_mul(COPIES)).min(self.body_kib_max);
+        let acquire = Box::pin(async move { bodies.acquire_many_owned(kib).await.ok() });
+        (
+            Body::new(AdmittedBody {
+                body,
+                read: 0,
+                acquire,
+                share: Arc::clone(&share),
+            }),
+            Some(share),
+        )
+    }
+}
+
+/// Hold it until the request is answered.
+pub(super) type BodyShare = Arc<OnceLock<Option<OwnedSemaphorePermit>>>;
+
+struct AdmittedBody<F> {
+    body: Body,
+    read: u64,
+    acquire: Pin<Box<F>>,
+    share: BodyShare,
+}
+
+impl<F: Future<Output = Option<OwnedSemaphorePermit>>> HttpBody for AdmittedBody<F> {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if self.read > SMALL_BODY && self.share.get().is_none() {
+            let permit = ready!(self.acquire.as_mut().poll(cx));
+            self.share.get_or_init(|| permit);
+        }
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if let Some(Ok(frame)) = &frame {
+            self.read += frame.data_ref().map_or(0, Bytes::len) as u64;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }
 
 fn to_kib(bytes: u64) -> u32 {
     u32::try_from(bytes >> 10).unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_body_waits_for_the_answer_to_an_earlier_one_and_a_small_one_does_not() {
+        let budget = MemoryBudget {
+            body_bytes: 1 << 20,
+            ..MemoryBudget::of_process(&castor_config::Config::defaults().unwrap())
+        };
+        let admission = Admission::new(&budget, 64 << 10);
+        let read = async |length| {
+            let (body, share) = admission.admit_body(Body::from(vec![0; length]));
+            let read = tokio::time::timeout(
+                std::time::Duration::from_secs(1),
+                axum::body::to_bytes(body, length),
+            );
+            read.await.ok().map(|_| share)
+        };
+        let first = read(300_000).await.unwrap();
+        assert!(read(300_000).await.is_none() && read(10_000).await.is_some());
+        drop(first);
+        assert!(read(300_000).await.is_some());
+    }
 }

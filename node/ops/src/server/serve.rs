@@ -347,25 +347,17 @@ async fn answer(
     options: Arc<Options>,
 ) -> Response {
     let (head, body) = request.into_parts();
-    let admitting = options
-        .admission
-        .as_ref()
-        .and_then(|admission| admission.admit_body(body.size_hint().exact()));
+
     let left = (!body.is_end_stream()).then(Left::default);
     let body = match left.clone() {
         Some(left) => Body::new(Lingering::new(body, &head.headers, left)),
         None => Body::empty(),
     };
-    let mut request = Request::from_parts(head, body);
-    let _share = match admitting {
-        Some(admitting) => {
-            match Box::pin(tokio::time::timeout(options.limits.request, admitting)).await {
-                Ok(share) => share,
-                Err(_) => return time_out(&options),
-            }
-        }
-        None => None,
+    let (body, _share) = match &options.admission {
+        Some(admission) => admission.admit_body(body),
+        None => (body, None),
     };
+    let mut request = Request::from_parts(head, body);
     request.extensions_mut().insert(peer);
     request.extensions_mut().insert(time_up.clone());
     let answered = {

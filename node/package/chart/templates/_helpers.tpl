@@ -71,6 +71,15 @@ factors.voters = {{ toJson $voters }}
 {{- if and (gt (dig "spec" "replicas" 0 $set | int) 1) (eq (dig "status" "readyReplicas" 0 $set | int) 1) }}true{{ end }}
 {{- end }}
 
+{{/* Pods of chart 0.2 hand nothing over, so all of them would stop at once. */}}
+{{- define "castor.checkUpgrade" -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "castor.name" .) }}
+{{- $isOld := dig "metadata" "labels" "app.kubernetes.io/version" "" $set | hasPrefix "0.2." }}
+{{- if and $isOld (lt (include "castor.replicas" . | default 1 | int) (dig "spec" "replicas" 0 $set | min 3)) }}
+{{- fail "first upgrade with the current number of replicas; then scale down or enable autoscaling" }}
+{{- end }}
+{{- end }}
+
 {{/* The other settings that follow from the values. They override castor.toml. */}}
 {{- define "castor.settings" -}}
 {{- $name := include "castor.name" . }}

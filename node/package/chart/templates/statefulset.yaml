@@ -1,3 +1,4 @@
+{{- include "castor.checkUpgrade" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -10,7 +11,7 @@ spec:
   replicas: {{ . }}
   {{- end }}
   updateStrategy:
-    {{- if include "castor.hasLastPod" . }}
+    {{- if or (eq (toString .Values.updateStrategy) "OnDelete") (include "castor.hasLastPod" .) }}
     type: OnDelete
     {{- else }}
     type: RollingUpdate

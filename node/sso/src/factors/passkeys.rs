@@ -99,6 +99,7 @@ impl Factors {
     /// [`ChangeRefusal`]: most of them do not answer.
     #[boxed]
     pub async fn of_most(&self, person: &UserName) -> Result<Record, ChangeRefusal> {
+        self.require_voters()?;
         self.documents.read_from_quorum(vec![place(person)]).await?;
         Ok(self.of(person)?)
     }

@@ -96,24 +96,29 @@ fn differing_targets_block_a_change_unless_their_node_drains() {
 }
 
 #[test]
-fn new_nodes_make_no_first_list_beside_an_old_node() {
-    let mut world = start_all(prepare(3, &[0]));
-    for new in [1, 2] {
-        world.crash(new);
-        world.cut(0, new);
-        world.voter_disks[new] = Some(VoterRecord::default());
+fn new_nodes_and_old_volumes_make_no_first_list_beside_a_running_node() {
+    for history in [VoterHistory::Unknown, VoterHistory::Complete] {
+        let mut world = start_all(prepare(3, &[0]));
+        for new in [1, 2] {
+            world.crash(new);
+            world.cut(0, new);
+            world.voter_disks[new] = Some(VoterRecord {
+                history,
+                ..VoterRecord::default()
+            });
+        }
+        set_target(&mut world, &[0, 1, 2]);
+        (1..3).for_each(|new| world.start(new));
+        world.run_for(SILENCE);
+        let code = current_code(&world, 1);
+        assert!(accepts(&mut world, 0, code, 1) && !accepts(&mut world, 1, code, 2));
+        assert_eq!(
+            status(&world, 1).blocked,
+            Some(ChangeBlocked::NotReady(names(&[0])))
+        );
+        world.heal();
+        wait_for_list(&mut world, &[0, 1, 2]);
     }
-    set_target(&mut world, &[0, 1, 2]);
-    (1..3).for_each(|new| world.start(new));
-    world.run_for(SILENCE);
-    let code = current_code(&world, 1);
-    assert!(accepts(&mut world, 0, code, 1) && !accepts(&mut world, 1, code, 2));
-    assert_eq!(
-        status(&world, 1).blocked,
-        Some(ChangeBlocked::NotReady(names(&[0])))
-    );
-    world.heal();
-    wait_for_list(&mut world, &[0, 1, 2]);
 }
 
 #[test]
@@ -226,4 +231,15 @@ fn start_alone_makes_a_first_list() {
     assert_eq!(status(&world, 0).blocked, Some(ChangeBlocked::Minority));
     world.command(0, Command::StartAlone);
     wait_for_list(&mut world, &[0]);
+}
+
+#[test]
+fn an_upgrade_ignores_the_stale_list_of_a_minority() {
+    let mut world = prepare(5, &[0, 1, 2]);
+    world.voter_disks[..4].fill(None);
+    world.voters[3..].fill(names(&[0]).to_vec());
+    let mut world = start_all(world);
+    world.recover_voters(4);
+    world.run_for(A_WHILE);
+    assert!(has_list(&world, 4, &[0, 1, 2]));
 }

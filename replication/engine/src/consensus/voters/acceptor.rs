@@ -30,10 +30,23 @@ impl Engine {
             }
             VoterStep::Accept(ballot, next) if may_promise(&ballot) && next.names.is_valid() => {
                 self.voters.record.promised = ballot;
-                self.voters.record.accepted = Some((ballot, next));
+                if self
+                    .voters
+                    .record
+                    .accepted
+                    .replace((ballot, next))
+                    .is_none()
+                {
+                    self.voters.changing_until = self.now.mono + ROUND_MAX;
+                }
                 used = Some(self.list_used_codes());
             }
-            VoterStep::Transfer { next, used, .. } => self.voters.handover = Some((next, used)),
+            VoterStep::Transfer { next, used, .. } => {
+                self.mark_used_codes(&used);
+                if self.voters.handover.replace((next, used.horizon)).is_none() {
+                    self.voters.changing_until = self.now.mono + ROUND_MAX;
+                }
+            }
             VoterStep::Poll | VoterStep::Prepare(_) | VoterStep::Accept(..) => {}
         }
         VoterReply {
@@ -82,8 +95,8 @@ impl Engine {
             self.switch_voters(list.names.clone());
         }
         let handover = self.voters.handover.take().filter(|(next, _)| next == list);
-        if let Some((_, used)) = handover.filter(|_| is_witness) {
-            self.take_over_codes(&used);
+        if let Some((_, horizon)) = handover.filter(|_| is_witness) {
+            self.votes.lower_horizon(horizon);
         }
     }
 
@@ -104,7 +117,7 @@ impl Engine {
         let record_of = |name: &NodeName| replies.get(name).map(|reply| &reply.record);
         let others = list.names.select(|name| name != me);
         let complete = others.select(|name| {
-            self.reaches_legacy(name)
+            self.votes_as_legacy(name, &list.names)
                 || record_of(name).is_some_and(|record| record.is_acceptor_of(list))
         });
         // So many have one voter in common with every majority.

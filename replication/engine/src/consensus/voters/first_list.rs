@@ -14,8 +14,7 @@ impl Engine {
         &self,
         replies: &VoterReplies,
     ) -> Result<Option<VoterList>, ChangeBlocked> {
-        self.require_all_replies(replies)?;
-        let names = match self.find_legacy_voters()? {
+        let names = match self.find_legacy_voters(replies)? {
             Some(names) => Some(names),
             None => find_common_target(replies)?,
         };
@@ -28,13 +27,21 @@ impl Engine {
                     .get(name)
                     .is_some_and(|reply| reply.record.history == VoterHistory::Complete)
         };
-        if !names.has_majority(is_upgraded) && !self.voters.is_started_alone {
+        let is_upgrade = names.has_majority(is_upgraded);
+        // Old state folders alone prove too little: they may be those of voters that were removed before the upgrade.
+        let is_rolling_upgrade = is_upgrade
+            && self
+                .voters
+                .legacy
+                .iter()
+                .any(|name| self.votes_as_legacy(name, &names));
+        if !is_rolling_upgrade && !self.voters.is_started_alone {
             // Any node that is missing may be the cluster that these nodes were meant to join.
             let missing = names.select(|name| !self.is_answering(name, replies));
             if !missing.is_empty() {
                 return Err(ChangeBlocked::NotReady(missing));
             }
-            if !self.reaches_majority(replies) {
+            if !is_upgrade && !self.reaches_majority(replies) {
                 return Err(ChangeBlocked::Minority);
             }
         }
@@ -43,7 +50,10 @@ impl Engine {
 
     /// The list with which nodes of release 0.2 vote. They announce only its digest. It is this node's target, or else the first
     /// names of the cluster, which the chart and `castor setup` chose.
-    fn find_legacy_voters(&self) -> Result<Option<VoterSet>, ChangeBlocked> {
+    fn find_legacy_voters(
+        &self,
+        replies: &VoterReplies,
+    ) -> Result<Option<VoterSet>, ChangeBlocked> {
         let digests: Vec<u64> = self
             .voters
             .legacy
@@ -60,7 +70,15 @@ impl Engine {
             .collect();
         let prefixes = (1..=VIEW_MAX).map(|length| all.iter().take(length).cloned().collect());
         let mut candidates = std::iter::once(self.voters.target.clone()).chain(prefixes);
-        let found = candidates.find(|names| digests.contains(&names.digest()));
+        let found = candidates.find(|names| {
+            let has_list = |name: &NodeName| {
+                self.votes_as_legacy(name, names)
+                    || replies
+                        .get(name)
+                        .is_some_and(|reply| reply.target == *names)
+            };
+            digests.contains(&names.digest()) && names.has_majority(has_list)
+        });
         found
             .map(Some)
             .ok_or_else(|| ChangeBlocked::Legacy(self.voters.legacy.iter().cloned().collect()))
@@ -72,14 +90,13 @@ impl Engine {
         list: &VoterList,
         replies: &VoterReplies,
     ) -> Option<VoterList> {
-        let names = self.find_legacy_voters().ok()??;
+        let names = self.find_legacy_voters(replies).ok()??;
         let has_list = |name: &NodeName| self.legacy_digest(name) == Some(names.digest());
-        let are_unanimous = self
-            .voters
-            .legacy
+        let is_abandoned = !list
+            .names
             .iter()
-            .all(|name| has_list(name) || self.legacy_digest(name).is_none());
-        (names != list.names && names.has_majority(has_list) && are_unanimous)
+            .any(|name| self.votes_as_legacy(name, &list.names));
+        (names != list.names && names.has_majority(has_list) && is_abandoned)
             .then(|| self.force_list(names, replies))
     }
 
@@ -117,6 +134,26 @@ impl Engine {
         Some(notice.voters).filter(|digest| *digest != VoterSet::default().digest())
     }
 
+    /// Whether a reachable node of an older release has this list, as far as it tells.
+    pub(super) fn votes_as_legacy(&self, name: &NodeName, names: &VoterSet) -> bool {
+        self.reaches_legacy(name)
+            && self
+                .notices
+                .get(name)
+                .is_none_or(|notice| notice.voters == names.digest())
+    }
+
+    pub(super) fn find_silent(&self, replies: &VoterReplies) -> VoterSet {
+        let nodes = self
+            .reached()
+            .map(|peer| &peer.member.node)
+            .chain([&self.config.me.node]);
+        nodes
+            .filter(|name| !self.is_answering(name, replies))
+            .cloned()
+            .collect()
+    }
+
     pub(super) fn reaches_node(&self, name: &NodeName) -> bool {
         self.peers.get(name).is_some_and(|peer| self.reaches(peer))
     }
@@ -138,11 +175,7 @@ impl Engine {
 
     /// A running node that has not replied may have a list, or another target.
     pub(super) fn require_all_replies(&self, replies: &VoterReplies) -> Result<(), ChangeBlocked> {
-        let reached: VoterSet = self
-            .reached()
-            .map(|peer| peer.member.node.clone())
-            .collect();
-        let silent = reached.select(|name| !self.is_answering(name, replies));
+        let silent = self.find_silent(replies);
         if silent.is_empty() {
             Ok(())
         } else {

@@ -10,6 +10,10 @@ use crate::{Code, Engine, Once, Value};
 impl Engine {
     /// Other voters may have decided about the current codes, so this node does not vote on them.
     pub(super) fn switch_voters(&mut self, names: VoterSet) {
+        // Their ticket ids change with the names, and rule 42 must still refuse them.
+        for own in self.single_use.used() {
+            self.votes.mark(own, None);
+        }
         self.config.voters = names;
         self.config.first_start = false;
         self.began = self.ticket_time();
@@ -53,12 +57,11 @@ impl Engine {
         self.pack_codes(limits, reports.into_iter().flat_map(unpack_codes).collect())
     }
 
-    pub(super) fn take_over_codes(&mut self, used: &UsedCodes) {
+    pub(super) fn mark_used_codes(&mut self, used: &UsedCodes) {
         self.single_use.note_deleted_votes(used.deleted);
         for once in unpack_codes(used) {
             self.votes.mark(once, None);
         }
-        self.votes.lower_horizon(used.horizon);
     }
 
     fn pack_codes(&self, mut packed: UsedCodes, used: BTreeSet<Once>) -> UsedCodes {

@@ -11,9 +11,7 @@ mod proposer;
 use std::collections::{BTreeMap, BTreeSet};
 
 use castor_proto::ids::NodeName;
-use castor_proto::voters::{
-    UsedCodes, VoterList, VoterRecord, VoterReply, VoterRequest, VoterSet, VoterStep,
-};
+use castor_proto::voters::{VoterList, VoterRecord, VoterReply, VoterRequest, VoterSet, VoterStep};
 
 use crate::{Engine, MS, Micros, Reply};
 
@@ -74,6 +72,8 @@ pub enum ChangeBlocked {
     NotReady(VoterSet),
     /// These voters are unreachable or have lost their state, and the others are no majority.
     NoQuorum(VoterSet),
+    /// These nodes reply to polls but not to a proposal, as when their disk is full.
+    NotStored(VoterSet),
     /// A first list needs a majority of all nodes.
     Minority,
 }
@@ -102,7 +102,8 @@ pub(crate) struct Reconfiguration {
     round: Option<Round>,
     /// What this node proposes unless a voter reports another successor.
     proposal: Option<VoterList>,
-    handover: Option<(VoterList, UsedCodes)>,
+    /// The next list, and the step after which the transferred codes are complete.
+    handover: Option<(VoterList, u64)>,
     /// Members that were last seen with a release before 0.3.
     legacy: BTreeSet<NodeName>,
     blocked: Option<ChangeBlocked>,

@@ -37,10 +37,22 @@ impl Engine {
             _ if is_late => None,
             (VoterStep::Poll, _) => {
                 let result = self.on_polled(&round, replies);
-                self.voters.blocked = result.as_ref().err().cloned();
+                let is_retry = matches!(
+                    (&result, &self.voters.blocked),
+                    (Ok(VoterAction::Send(..)), Some(ChangeBlocked::NotStored(_)))
+                );
+                if !is_retry {
+                    self.voters.blocked = result.as_ref().err().cloned();
+                }
                 result.ok()
             }
-            (VoterStep::Prepare(ballot), Some(list)) => self.on_prepared(list, *ballot, replies),
+            (VoterStep::Prepare(ballot), Some(list)) => {
+                let action = self.on_prepared(list, *ballot, replies);
+                let silent = self.find_silent(replies);
+                self.voters.blocked = (action.is_none() && !silent.is_empty())
+                    .then_some(ChangeBlocked::NotStored(silent));
+                action
+            }
             (VoterStep::Accept(_, next), Some(list)) => {
                 self.on_successor_accepted(list, next, replies)
             }
@@ -59,8 +71,11 @@ impl Engine {
         replies: &VoterReplies,
     ) -> Result<VoterAction, ChangeBlocked> {
         let Some(list) = &round.request.list else {
+            self.require_all_replies(replies)?;
             let first = match self.make_first_list(replies) {
-                Err(_) if round.is_recovery => Some(self.make_recovery_list(replies)),
+                Err(ChangeBlocked::NotReady(_) | ChangeBlocked::Minority) if round.is_recovery => {
+                    Some(self.make_recovery_list(replies))
+                }
                 first => first?,
             };
             return Ok(first.map_or(VoterAction::None, |first| self.announce_list(&first)));
@@ -122,7 +137,7 @@ impl Engine {
             return Ok(Some(pending));
         }
         require_quorum(&list.names, |name| {
-            is_acceptor(name) || self.reaches_legacy(name)
+            is_acceptor(name) || self.votes_as_legacy(name, &list.names)
         })?;
         let Some(target) = find_common_target(replies)?.filter(|target| *target != list.names)
         else {
