@@ -1,6 +1,6 @@
 //! Lets a node leave the cluster when it stops (`cluster.leave_on_stop`).
 //!
-//! A node announces it after a complete drain. Its peers wait until that process is gone, and then remove it as `castor members
+//! A node announces it after its drain. Its peers wait until that process is gone, and then remove it as `castor members
 //! remove` does. If no peer hears the announcement, the node stays a member: silence does not mean that it has left.
 
 use std::time::Duration;
@@ -19,8 +19,17 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Longer than the longest `cluster.drain_timeout`, for which open requests may keep the process running.
 const STOP_MAX: Duration = Duration::from_secs(660);
 
-/// Tells the peers that this node will not come back.
+/// Tells the peers that this node will not come back, unless they lack some of its changes. Open tickets do not matter: an
+/// abandoned MFA page outlives any drain.
 pub async fn announce(questions: &Questions, handle: &Handle) {
+    if !handle.status().await.is_ok_and(|status| {
+        status
+            .peers
+            .iter()
+            .all(|peer| !peer.reached || Duration::from_micros(peer.lag) < TIMEOUT)
+    }) {
+        return;
+    }
     let subject = if is_voter(handle, handle.node()) {
         RETIRE
     } else {

@@ -52,7 +52,7 @@ section! {
         /// How long a drained node keeps running while the cluster needs its vote or its sessions. Set it if an
         /// orchestrator may stop several nodes at once. If no other node is starting or serving, it waits at most 30 s.
         handover_timeout: Period = "0s" in "0s"..="10m", Reload;
-        /// Whether the node leaves the cluster when it stops after a complete drain, as if
+        /// Whether the node leaves the cluster when it stops, as if
         /// `castor members remove` had been run. It rejoins when it starts again. Set it on nodes
         /// that autoscaling removes. A voter stays a member until it is no longer a voter.
         leave_on_stop: bool = "false", Reload;

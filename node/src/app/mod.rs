@@ -277,12 +277,11 @@ impl App {
         let began = clock::monotonic();
         let mut progress = self.handle.progress();
         let drained = progress.wait_for(|progress| progress.drained);
-        let is_drained = tokio::time::timeout(limit, drained).await.is_ok();
-        if !is_drained {
+        if tokio::time::timeout(limit, drained).await.is_err() {
             // Log reference: listeners/drain | Requests took longer than `cluster.drain_timeout` | Raise it, together with `TimeoutStopSec`
             tracing::warn!(?limit, "the drain did not finish in time");
         }
-        self.hand_over(is_drained).await;
+        self.hand_over().await;
         self.tasks.iter().for_each(JoinHandle::abort);
         // Accepted requests still get an answer: on a busy machine a sign-in waits for its password check.
         let left = limit.saturating_sub(began.elapsed());
@@ -320,17 +319,13 @@ impl App {
     }
 
     /// When the whole cluster stops, nobody takes over and all nodes stay members.
-    async fn hand_over(&self, is_drained: bool) {
+    async fn hand_over(&self) {
         if self.snapshots.is_asked().await {
             return;
         }
         let cluster = self.live.load().cluster.clone();
         castor_cluster::handover::wait(&self.handle, cluster.handover_timeout.0).await;
-        if let Some(questions) = self
-            .questions
-            .as_ref()
-            .filter(|_| is_drained && cluster.leave_on_stop)
-        {
+        if let Some(questions) = self.questions.as_ref().filter(|_| cluster.leave_on_stop) {
             castor_cluster::leave::announce(questions, &self.handle).await;
         }
     }

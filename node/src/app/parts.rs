@@ -160,10 +160,9 @@ impl Shared {
         });
         let parts = key_parts(&handle, &live, &rng, documents.as_ref());
         let record = |_| recorder(checked, &live, &audit, (&handle, &metrics));
-        let recorder = documents.as_ref().map(record);
         Ok(Self {
             voters: open_voters(base.voter_file, documents.as_ref(), &live),
-            recorder: recorder.transpose()?,
+            recorder: documents.as_ref().map(record).transpose()?,
             keys: Keeper::start(checked.keys.clone(), parts, registry)?,
             snapshots: Snapshots::new(&live.load(), handle.clone(), rng.clone()),
             people: People::new(checked, &outbound, registry)?,

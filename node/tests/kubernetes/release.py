@@ -52,7 +52,8 @@ class Release:
         if failure:
             for pod in self.pods():
                 log = attempt("kubectl", "-n", self.namespace, "logs", pod, "--all-containers").stdout.splitlines()
-                print(f"--- {pod}", *[line for line in log if '"who"' not in line or "FAIL" in line][-100:], sep="\n")
+                lines = [line for line in log if '"who"' not in line and "security keys are off" not in line]
+                print(f"--- {pod}", *lines[-60:], self.attempt(int(pod[-1]), "status").stdout, sep="\n")
             print(self.kubectl("get", "pods,events")[-3000:])
         if self.proxy:
             self.proxy.terminate()
