@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use castor_proto::ids::NodeName;
 use castor_proto::message::Phase;
-use castor_replication::driver::Handle;
+use castor_replication::driver::{Handle, Notes, of_part};
 use castor_replication::engine::Status;
 use castor_util::clock::timer_now;
 
@@ -15,12 +15,47 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// If no node starts or serves for this long, the whole cluster is being removed.
 const DESERTED_MAX: Duration = Duration::from_secs(30);
 
+const PART: &str = "stopping";
+/// By then, the nodes that were stopped at the same time have announced it.
+const GOSSIP_TIME: Duration = Duration::from_secs(1);
+
+/// Tells the peers not to rely on this node. Its phase shows that only after `http.drain_delay`.
+pub fn announce_stop(handle: &Handle) {
+    // Cannot fail: it is short.
+    let _ = handle
+        .board()
+        .publish(PART, &Notes::from([("soon".to_owned(), "1".to_owned())]));
+}
+
+/// The status, in which peers that have announced their stop are draining.
+async fn read_status(handle: &Handle) -> Option<Status> {
+    let mut status = handle.status().await.ok()?;
+    let others = handle.board().others();
+    for peer in status
+        .peers
+        .iter_mut()
+        .filter(|peer| peer.phase == Some(Phase::Ready))
+    {
+        if others
+            .borrow()
+            .get(&peer.node)
+            .is_some_and(|notes| of_part(notes, PART).next().is_some())
+        {
+            peer.phase = Some(Phase::Draining);
+        }
+    }
+    Some(status)
+}
+
 /// Returns when this node can exit, or after `limit`.
 pub async fn wait(handle: &Handle, limit: Duration) {
+    if limit.is_zero() {
+        return;
+    }
+    tokio::time::sleep(GOSSIP_TIME).await;
     let (began, mut successor_seen) = (timer_now(), timer_now());
     let mut is_logged = false;
-    while let Ok(status) = handle.status().await
-        && !limit.is_zero()
+    while let Some(status) = read_status(handle).await
         && is_needed(&status)
     {
         if !std::mem::replace(&mut is_logged, true) {

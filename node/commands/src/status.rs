@@ -82,6 +82,30 @@ fn connectivity(status: &Status) -> String {
         out.push_str(&harmless(&format!("seed {}: {}", seed.seed, seed.detail)));
         out.push('\n');
     }
+    let is_reached = |name: &&String| {
+        **name == status.node
+            || status
+                .members
+                .iter()
+                .any(|member| member.node == **name && member.link == Some(true))
+    };
+    let voters = status.voters.iter().flat_map(|voters| {
+        if voters.names.is_empty() {
+            &voters.target
+        } else {
+            &voters.names
+        }
+    });
+    let unreached: Vec<&str> = voters
+        .filter(|name| !is_reached(name))
+        .map(String::as_str)
+        .collect();
+    if !unreached.is_empty() {
+        out.push_str(&format!(
+            "voters not reached: {}\n",
+            harmless(&unreached.join(", "))
+        ));
+    }
     out.extend(
         status
             .voters

@@ -39,7 +39,7 @@ fn explain(blocked: &ChangeBlocked, has_list: bool) -> BlockedChange {
                     "The voters do not change while factors.voters differs: {}.",
                     each.join("; ")
                 ),
-                "Set the same list on every node.",
+                "Set the same list on every node. A node without the setting may name itself.",
             )
         }
         ChangeBlocked::Legacy(nodes) => (

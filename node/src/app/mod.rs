@@ -265,6 +265,7 @@ impl App {
             delay + limit + self.live.load().cluster.handover_timeout.0 + 4 * LAST_GRACE,
         );
         tracing::info!("draining");
+        castor_cluster::handover::announce_stop(&self.handle);
         // When all nodes stop, there is none to which a proxy could turn meanwhile.
         let drains = match self.snapshots.is_asked().await {
             true => self.handle.drain().await,

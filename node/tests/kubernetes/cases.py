@@ -347,13 +347,13 @@ def flood_memory(place: Path) -> None:
         request = f"{head}Content-Type: application/x-www-form-urlencoded\r\n\r\n{'x' * 60_000}".encode()
         address = release.list_addresses()[0]
         with ThreadPoolExecutor(150) as pool, ExitStack() as connections:
-            logins = pool.map(lambda _: load.Browser(users.url, users.ca_file).log_in("plain"), range(450))
+            outcomes = Counter(pool.map(lambda _: load.Browser(users.url, users.ca_file).log_in("plain"), range(450)))
             for _ in range(800):
                 connections.enter_context(socket.create_connection((address, 8443), timeout=20)).send(request)
-            outcomes = Counter(logins)
+            wait_until("the limit on connections", lambda: len(os.listdir(release.find_process(0) / "fd")) > 330)
         peak = (release.find_process(0) / "root/sys/fs/cgroup/memory/memory.max_usage_in_bytes").read_text()
         print(f"  {dict(outcomes)}; peak {int(peak) >> 20} MiB")
-        assert outcomes["login"]
+        assert outcomes["login"] >= 64
         check_no_restarts(release)
         users.check_sessions()
 

@@ -443,3 +443,75 @@ fn an_updated_token_brings_new_files_and_seeds_to_the_same_cluster() {
     assert_eq!(house.read("cas2/users.toml"), "# empty\n");
     until_healthy(&house.configured("cas2").start(), 1);
 }
+
+#[test]
+fn a_backup_does_not_bring_a_retired_signing_key_back() {
+    let house = House::new();
+    let node = found(&house, &new_token(&house, &[]));
+    let list = || succeed(ask(&node, "oidc keys list"));
+    let ids = || -> Vec<String> {
+        json(&node, "oidc keys list")["keys"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|key| key["kid"].as_str().unwrap().to_owned())
+            .collect()
+    };
+    house.write("passphrase", "correct horse battery");
+    let file = format!(
+        "{} --passphrase-file {}",
+        house.shown("backup"),
+        house.shown("passphrase")
+    );
+    succeed(ask(&node, "oidc keys init"));
+    let old = ids().remove(0);
+    succeed(ask(&node, &format!("backup create {file}")));
+    succeed(ask(&node, "oidc keys init"));
+    let new = ids().into_iter().find(|id| *id != old).unwrap();
+    succeed(ask(&node, &format!("oidc keys activate {new}")));
+    succeed(ask(&node, &format!("oidc keys retire {old}")));
+    let rotated = list();
+
+    succeed(ask(&node, &format!("backup restore {file}")));
+    assert_eq!(list(), rotated);
+    succeed(ask(&node, "keys rotate-data-key"));
+    succeed(ask(
+        &node,
+        &format!("backup restore {file} --exact --secrets"),
+    ));
+    assert_eq!(list(), rotated);
+}
+
+#[test]
+fn nodes_that_are_stopped_together_hand_over_to_the_first_when_it_returns() {
+    let house = House::new();
+    let token = new_token(&house, &[]);
+    let start = |name: &str, voters: &str, seed: Option<&Node>| {
+        succeed(join(&house, name, &token, &[]));
+        let plan = house
+            .configured(name)
+            .set("cluster.handover_timeout=2m")
+            .set(&format!("factors.voters={voters}"));
+        let node = match seed {
+            Some(seed) => plan.set(&format!("cluster.seeds={}", seed.cluster)),
+            None => plan,
+        }
+        .start();
+        node.until_ready();
+        node
+    };
+    let first = start("cas1", "cas1,cas2,cas3", None);
+    let mut others = ["cas2", "cas3"].map(|name| start(name, "cas1,cas2,cas3", Some(&first)));
+    for node in others.iter().chain([&first]) {
+        node.until("it has the list", || ask(node, "voters list").code == 0);
+    }
+    sign_in(&first);
+
+    others.iter().for_each(|node| node.signal("TERM"));
+    stop(first);
+    let first = start("cas1", "cas1", Some(&others[1]));
+
+    assert!(others.iter_mut().all(|node| node.exit_code() == 0));
+    until_healthy(&first, 0);
+    assert!(has_session(&first) && ask(&first, "voters list").code == 0);
+}

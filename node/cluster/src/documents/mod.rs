@@ -130,7 +130,7 @@ pub struct Saved {
 pub enum ChangeRefusal {
     /// This node has yet to learn what the others have.
     #[error(
-        "this node has not synchronized with its peers yet: try again in a moment, or on another \
+        "this node has not synchronized with its peers yet, or has no MFA quorum for a change of factors: try again in a moment, or on another \
          node"
     )]
     NotReady,

@@ -14,8 +14,8 @@ use zeroize::Zeroizing;
 use super::saml_key::{KeyState, StoredKey};
 use super::secrets::{DATA_KEY, Vault};
 use super::{
-    CONSENT, Change, ChangeRefusal, Documents, GENERATIONS, SAML_KEY, SAML_METADATA, SECOND_FACTOR,
-    SERVICE, SETTING, Saved, Seen, is_secret,
+    CONSENT, Change, ChangeRefusal, Documents, GENERATIONS, OIDC_KEY, SAML_KEY, SAML_METADATA,
+    SECOND_FACTOR, SERVICE, SETTING, Saved, Seen, is_secret,
 };
 use castor_api::backup::{Foreseen, Preview};
 use castor_config::cluster_settings::is_of_one_cluster;
@@ -65,7 +65,10 @@ impl Documents {
     pub async fn restore(&self, mut restore: Restore, by: &str) -> Result<Saved, ChangeRefusal> {
         let _writing = self.0.writing.lock().await;
         self.ready()?;
-        let left_out = self.leave_out(&mut restore);
+        let (left_out, kept_keys) = (
+            self.leave_out(&mut restore),
+            self.keep_signing_keys(&mut restore),
+        );
         self.take_data_keys(&mut restore).await?;
         let (keys, set_aside) = self.take_saml_keys(&mut restore, |version| self.plain(version))?;
         let keys = self.seal(self.that_differ(keys)?).await?;
@@ -75,7 +78,12 @@ impl Documents {
         } = self.plan(&mut restore);
         changes.extend(keys);
         let mut notes = self.judged(&changes).await?;
-        notes.extend(left_behind(&left_out).into_iter().chain(set_aside));
+        notes.extend(
+            left_behind(&left_out)
+                .into_iter()
+                .chain(set_aside)
+                .chain(kept_keys),
+        );
         let transitions = self.prepare_transitions(&changes).await?;
         let new = self.add_revocations(self.restored(&restore, changes, by)?, &transitions)?;
         let settled = self.add_revocations(self.restored(&restore, settled, by)?, &transitions)?;
@@ -137,7 +145,10 @@ impl Documents {
             Err(_) => Some("(secret that cannot be decrypted)".to_owned()),
         };
         let named = |version: &Version| told(version, naming.says);
-        let left_out = self.leave_out(&mut restore);
+        let (left_out, kept_keys) = (
+            self.leave_out(&mut restore),
+            self.keep_signing_keys(&mut restore),
+        );
         let (keys, set_aside) = self.take_saml_keys(&mut restore, open)?;
         let keys = self.that_differ(keys)?;
         restore.versions.retain(|one| one.id().kind != DATA_KEY);
@@ -174,6 +185,7 @@ impl Documents {
             notes: left_behind(&left_out)
                 .into_iter()
                 .chain(set_aside)
+                .chain(kept_keys)
                 .collect(),
         };
         let is_open = |change: &Change| !is_secret(&change.id.kind);
@@ -199,6 +211,45 @@ impl Documents {
         let counts = |id: &Id| ![DATA_KEY, GENERATIONS, SAML_METADATA].contains(&id.kind.as_str());
         other.retain(|id, version| version.content().is_some() && counts(id));
         other.into_values().collect()
+    }
+
+    /// Replaces signing keys in a backup with their current state, where the backup would undo a rotation. Returns a note.
+    ///
+    /// *Security*: the keys from before a rotation of the data key may be stolen.
+    fn keep_signing_keys(&self, restore: &mut Restore) -> Option<String> {
+        let stored = self.0.versions.read();
+        let in_backup: Vec<bool> = stored
+            .of_kind(DATA_KEY)
+            .map(|key| {
+                restore
+                    .versions
+                    .iter()
+                    .any(|version| version.id() == key.id())
+            })
+            .collect();
+        let has_rotated = in_backup.contains(&true) && in_backup.contains(&false);
+        let mut is_any_kept = false;
+        for kind in [SAML_KEY, OIDC_KEY] {
+            // Otherwise the old and the new OIDC key would both be active.
+            let would_reactivate =
+                kind == OIDC_KEY && !restore.exact && stored.of_kind(kind).next().is_some();
+            if has_rotated || would_reactivate {
+                let known: Vec<Version> = restore
+                    .versions
+                    .extract_if(.., |version| {
+                        version.id().kind == kind && stored.latest(version.id()).is_some()
+                    })
+                    .collect();
+                is_any_kept |= latest_of(&known).iter().any(|(id, version)| {
+                    stored.latest(id).and_then(Version::content) != version.content()
+                });
+                restore.versions.extend(stored.of_kind(kind).cloned());
+            }
+        }
+        is_any_kept.then(|| {
+            "signing keys that were replaced or retired after the backup stay as they are"
+                .to_owned()
+        })
     }
 
     /// Takes the SAML keys out of a backup, and returns what becomes of them, plain. Where a key signs, it goes on signing:

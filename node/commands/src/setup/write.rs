@@ -120,6 +120,10 @@ impl Folder<'_> {
         let mut notes = from.map_or(Ok(Vec::new()), |common| self.take_over(common, &voters))?;
         let mut made = self.secrets()?;
         notes.extend(voters::record(&self.authority(), &previous, &voters)?);
+        let joined = voters.select(|name| !self.plan.nodes.contains_key(name));
+        notes.extend((!joined.is_empty()).then(|| {
+            format!("these voters are not in the plan, and must join with a token: {joined}")
+        }));
         notes.extend(self.services(&mut made)?);
         let settings = self.dir.join(common::SETTINGS);
         if !settings.exists() {

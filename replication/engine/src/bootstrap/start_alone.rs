@@ -72,7 +72,13 @@ impl Engine {
         let met = 1 + self.reached().count();
         !self.config.may_start_alone
             && self.config.expect > 1
-            && (met < self.config.expect.max(self.cluster_size()) || self.seeds.silent > 0)
+            && (met
+                < self
+                    .config
+                    .expect
+                    .max(self.cluster_size())
+                    .max(1 + self.seeds.nodes)
+                || self.seeds.silent > 0)
     }
 
     /// An operator says that the other nodes are gone.

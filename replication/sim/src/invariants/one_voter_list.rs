@@ -10,6 +10,8 @@ use crate::world::World;
 
 #[derive(Default)]
 pub(super) struct OneVoterList {
+    /// Successors that a majority has accepted at one ballot, by epoch.
+    chosen: BTreeMap<u64, VoterList>,
     epochs: BTreeMap<u64, VoterList>,
 }
 
@@ -19,6 +21,23 @@ impl Invariant for OneVoterList {
     }
 
     fn looks(&mut self, world: &World, _: &Ledger) -> Verdict {
+        for record in world.voter_disks.iter().flatten() {
+            let agrees = |name: &_| {
+                (0..world.size()).any(|i| {
+                    World::name(i) == *name
+                        && world.voter_disks[i]
+                            .as_ref()
+                            .is_some_and(|other| other.accepted == record.accepted)
+                })
+            };
+            if let (Some(list), Some((_, next))) = (&record.list, &record.accepted)
+                && list.names.has_majority(agrees)
+            {
+                self.chosen
+                    .entry(next.epoch)
+                    .or_insert_with(|| next.clone());
+            }
+        }
         for list in world
             .voter_disks
             .iter()
@@ -28,7 +47,7 @@ impl Invariant for OneVoterList {
             let known = self
                 .epochs
                 .entry(list.epoch)
-                .or_insert_with(|| list.clone());
+                .or_insert_with(|| self.chosen.get(&list.epoch).unwrap_or(list).clone());
             if known.names != list.names {
                 return Err(format!(
                     "epoch {} has the voters {} and also {}",
