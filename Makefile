@@ -118,7 +118,7 @@ advisories: ## known vulnerabilities of dependencies; fetches the RustSec databa
 .PHONY: lints
 lints:
 	@.ci/install-tools lints
-	shellcheck --severity=warning $$(grep -l '^#!/usr/bin/env bash' .ci/*) node/tests/kubernetes/cluster.sh
+	shellcheck --severity=warning $$(grep -l '^#!/usr/bin/env bash' .ci/*) node/tests/kubernetes/cluster.sh node/package/compose/update
 	pyflakes3 node/tests/kubernetes
 	mypy --strict --cache-dir $(TARGET)/mypy node/tests/kubernetes
 	.ci/chart

@@ -164,7 +164,7 @@ def ban(place: Path) -> None:
         release.wait_healthy(3)
         users.check_sessions()
         check_refused()
-        release.kubectl("delete", "pods", "--all")
+        release.kubectl("delete", "pods", "--all", "--grace-period=1")
         release.wait_healthy(3)
         check_refused()
 
@@ -198,7 +198,7 @@ def delete_all(place: Path) -> None:
         lists = ["services list", "factors list", "keys list"]
         before = [release.castor(line) for line in lists]
         assert "state-ephemeral" not in release.attempt(0, "doctor").stdout
-        release.kubectl("delete", "pods", "--all")
+        release.kubectl("delete", "pods", "--all", "--grace-period=1")
         release.wait_healthy(3)
         assert [release.castor(line) for line in lists] == before
         assert "stolen" in release.castor("members list")
@@ -302,11 +302,11 @@ def reinstall(place: Path) -> None:
         release.castor("keys rotate")
         before = release.castor("oidc keys list")
         release.set_token(run(place / "castor", "token", "new"))
-        release.kubectl("delete", "pods", "--all")
+        release.kubectl("delete", "pods", "--all", "--grace-period=1")
         wait_until("the reason", lambda: "belongs to another" in attempt("kubectl", "-n", release.namespace, "logs", "castor-0").stdout)
         assert not release.ready_pods()
         release.set_token(release.token)
-        release.kubectl("delete", "pods", "--all")
+        release.kubectl("delete", "pods", "--all", "--grace-period=1")
         release.wait_healthy(3)
         assert release.castor("oidc keys list") == before
 

@@ -266,11 +266,15 @@ fn a_lone_node_keeps_its_keys_and_bans_through_a_replacement_of_its_token() {
             .unwrap()
             .to_owned();
         stop(first);
-        for _ in 0..3 {
+        for round in 1..=3 {
             token = succeed(castor_with_input(&["token", "renew"], &token));
             succeed(join(&house, "cas1", &token, options));
             let node = house.configured("cas1").start();
             node.until_ready();
+            assert!(
+                round == 3 || json(&node, "keys list")["keys"][0]["id"] == rotated,
+                "its peers may lack the new key"
+            );
             assert!(
                 ask(&node, "keys list").out.contains(&rotated)
                     && ask(&node, "members list").out.contains("stolen"),

@@ -51,7 +51,8 @@ impl Keeper {
         {
             return Ok(());
         }
-        if self
+        // The first rotation may only promote a key that was installed earlier.
+        while self
             .state()
             .current()
             .is_some_and(|current| current.key.created() <= replaced_at)

@@ -315,7 +315,7 @@ fn renew(mut token: Token, now: u64, rng: &Rng) -> anyhow::Result<(Token, &'stat
             let next = create_ca(&token.cluster, now)?;
             token.join_cas.extend(split_certificates(&next.certificate));
             token.join_keyring = Some(add_key(join_keyring, now, rng)?);
-            token.keyring = add_key(&token.keyring, now, rng)?;
+            token.keyring = add_next_key(&token.keyring, now, rng)?;
             (
                 ca,
                 Some(next),
@@ -331,8 +331,8 @@ fn renew(mut token: Token, now: u64, rng: &Rng) -> anyhow::Result<(Token, &'stat
         ),
         None => {
             token.join_cas = split_certificates(&ca.certificate);
-            token.join_keyring = Some(drop_previous_key(join_keyring)?);
-            token.keyring = drop_previous_key(&token.keyring)?;
+            token.join_keyring = Some(keep_newest_key(join_keyring)?);
+            token.keyring = keep_newest_key(&token.keyring)?;
             (
                 ca,
                 None,
@@ -368,8 +368,25 @@ fn add_key(keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<String> {
         .to_string())
 }
 
-fn drop_previous_key(keyring: &str) -> anyhow::Result<String> {
+/// The key file with a new key that does not encrypt yet. Otherwise the first node to get it would use it before its peers have it.
+fn add_next_key(keyring: &str, now: u64, rng: &Rng) -> anyhow::Result<String> {
     let current = KeyRing::parse(keyring)?.current().key().clone();
+    let next = KeyRing::parse(&add_key(keyring, now, rng)?)?
+        .current()
+        .key()
+        .clone();
+    Ok(KeyRing::new(None, current, Some(next))?
+        .format()
+        .to_string())
+}
+
+fn keep_newest_key(keyring: &str) -> anyhow::Result<String> {
+    let ring = KeyRing::parse(keyring)?;
+    let current = ring
+        .role(KeyRole::Next)
+        .unwrap_or(ring.current())
+        .key()
+        .clone();
     Ok(KeyRing::new(None, current, None)?.format().to_string())
 }
 
