@@ -161,3 +161,9 @@ within 30 "the node of the token" on 10.0.0.1 'castor members list | grep "^cas4
 package 'systemctl stop castor'
 within 20 "a cluster without cas4" on 10.0.0.1 '! castor members list | grep "^cas4 "'
 echo "a host joined by a token, and left"
+
+# A host moves to another cluster, and keeps the old state with its keys.
+bin/castor setup write cluster.toml --dir other >/dev/null
+on 10.0.0.1 'systemctl stop castor'
+on 10.0.0.2 'tar -xf - && cas2/install --replace' <other/cas2.tar
+on 10.0.0.2 'ls /var/lib/castor/replaced.*/documents /var/lib/castor/replaced.*/pki/keyring'
