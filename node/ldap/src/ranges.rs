@@ -42,12 +42,13 @@ pub(crate) async fn complete(connection: &mut Connection, entry: &mut Entry) -> 
                 page: None,
                 at_most: 0,
             };
+            let prefix = format!("{attribute};range=").to_lowercase();
             let found = connection.search(&search).await?;
             let more = found.into_iter().next().map(|entry| entry.attributes);
             let more = more
                 .into_iter()
                 .flatten()
-                .find(|(name, _)| name.contains(";range="));
+                .find(|(name, _)| name.to_lowercase().starts_with(&prefix));
             match more {
                 Some((further, more)) if rounds < PARTS_MAX => {
                     values.extend(more);
@@ -56,7 +57,13 @@ pub(crate) async fn complete(connection: &mut Connection, entry: &mut Entry) -> 
                 _ => break,
             }
         }
-        if let Some((attribute, _)) = name.split_once(";range=") {
+        if let Some((attribute, range)) = name.split_once(";range=") {
+            // A rule that denies a group would miss the values that did not arrive.
+            if !range.ends_with("-*") {
+                return Err(
+                    connection.wrong("a ranged attribute is incomplete, or has too many values")
+                );
+            }
             *name = attribute.to_owned();
         }
     }

@@ -77,11 +77,15 @@ async fn ask(mut settings: Settings) -> Result<Lookup, Error> {
 
 /// An entry in a search result, with the DN and the name `uid=NAME`.
 fn entry(name: &str) -> Vec<u8> {
+    entry_with_attribute(2, "uid", name)
+}
+
+fn entry_with_attribute(message_id: u8, attribute: &str, name: &str) -> Vec<u8> {
     let text = |text: &str| [&[4, text.len() as u8], text.as_bytes()].concat();
     let nested = |tag: u8, inside: Vec<u8>| [vec![tag, inside.len() as u8], inside].concat();
-    let attribute = nested(0x30, [text("uid"), nested(0x31, text(name))].concat());
+    let attribute = nested(0x30, [text(attribute), nested(0x31, text(name))].concat());
     let body = [text(&format!("uid={name}")), nested(0x30, attribute)].concat();
-    nested(0x30, [vec![2, 1, 2], nested(0x64, body)].concat())
+    nested(0x30, [vec![2, 1, message_id], nested(0x64, body)].concat())
 }
 
 /// The end of a search.
@@ -174,5 +178,48 @@ async fn certificates_that_ended_or_name_another_host_are_refused() {
             matches!(error, Error::Tls { .. }),
             "{name} until {ends}: {error}"
         );
+    }
+}
+
+/// A rule that denies a group must see all of `memberOf`.
+#[tokio::test]
+async fn truncated_ranged_attribute_fails_the_lookup() {
+    for (next_range, is_complete) in [
+        (Some("memberOf;range=1-*"), true),
+        (None, false),
+        (Some("memberOf"), false),
+        (Some("member;range=1-*"), false),
+        (Some("memberOf;range=1-x"), false),
+        // The server repeats this range without end.
+        (Some("memberOf;range=1-1"), false),
+    ] {
+        let respond = move |index: usize| {
+            let message_id = u8::try_from(index + 2).unwrap_or(0);
+            let range = if index == 0 {
+                Some("memberOf;range=0-0")
+            } else {
+                next_range
+            };
+            let entry = range.map(|range| entry_with_attribute(message_id, range, "ada"));
+            let mut done = DONE.to_vec();
+            done[4] = message_id;
+            Some([entry.unwrap_or_default(), done].concat())
+        };
+        let mut settings = settings(
+            start(respond).await,
+            Security::Plain,
+            &trusting_nobody().into(),
+        );
+        settings.place.bases.push("dc=example".to_owned());
+        settings.account = account("cn=castor");
+        match Directory::new(settings).look_up("ada").await {
+            Ok(Lookup::Found(user)) if is_complete => {
+                assert_eq!(user.entry.values("memberOf").len(), 2)
+            }
+            Err(error) if !is_complete => {
+                assert!(error.to_string().contains("ranged attribute"), "{error}")
+            }
+            other => panic!("{next_range:?}: {other:?}"),
+        }
     }
 }
