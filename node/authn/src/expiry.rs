@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use super::{Notice, PasswordVersion, Rejection};
+use super::{ExpiryWarning, PasswordVersion, Rejection};
 
 /// Attributes with the expiry of a password: FreeIPA's, and the one that Active Directory computes from all its
 /// policies.
@@ -61,10 +61,11 @@ pub(super) fn list_attributes() -> BTreeSet<&'static str> {
 
 /// Whether a user with the right password has to change it first. FreeIPA accepts an expired password, so this checks
 /// the entry. Active Directory refuses it by itself, and its entry may be older than the password.
-pub fn must_change(entry: &Entry, notice: Option<Notice>, now: Timestamp) -> bool {
+pub fn must_change(entry: &Entry, notice: Option<ExpiryWarning>, now: Timestamp) -> bool {
     let is_over = |text| free_ipa(text).is_some_and(|end| end <= now);
     // A user with grace sign-ins left is not asked, because each attempt would use one up.
-    !matches!(notice, Some(Notice::LastTimes(_))) && entry.text(ATTRIBUTES[0]).is_some_and(is_over)
+    !matches!(notice, Some(ExpiryWarning::GraceLogins(_)))
+        && entry.text(ATTRIBUTES[0]).is_some_and(is_over)
 }
 
 /// An entry without a change time has a version too, because the first change may add one.
@@ -75,17 +76,17 @@ pub(super) fn password_version(entry: &Entry) -> PasswordVersion {
 /// The notice for a user whose password expires soon.
 pub(super) fn notice(
     entry: &Entry,
-    told: Option<Notice>,
+    told: Option<ExpiryWarning>,
     warn_before: Duration,
     now: Timestamp,
-) -> Option<Notice> {
+) -> Option<ExpiryWarning> {
     let in_entry = || {
         let left = end(entry)?.duration_since(now).as_secs();
-        u64::try_from(left).ok().map(Notice::ExpiresIn)
+        u64::try_from(left).ok().map(ExpiryWarning::ExpiresIn)
     };
-    let is_near = |notice: &Notice| match notice {
-        Notice::ExpiresIn(seconds) => *seconds < warn_before.as_secs(),
-        Notice::LastTimes(_) => true,
+    let is_near = |notice: &ExpiryWarning| match notice {
+        ExpiryWarning::ExpiresIn(seconds) => *seconds < warn_before.as_secs(),
+        ExpiryWarning::GraceLogins(_) => true,
     };
     told.or_else(in_entry).filter(is_near)
 }
@@ -148,11 +149,11 @@ pub(super) fn notice_without_bind(
     entry: &Entry,
     warn_before: Duration,
     now: Timestamp,
-) -> Option<Notice> {
+) -> Option<ExpiryWarning> {
     let is_over = end(entry).is_some_and(|end| end <= now);
     notice(
         entry,
-        is_over.then_some(Notice::ExpiresIn(0)),
+        is_over.then_some(ExpiryWarning::ExpiresIn(0)),
         warn_before,
         now,
     )
@@ -217,10 +218,14 @@ mod tests {
             let is_free_ipa = entry.text(ATTRIBUTES[0]).is_some();
             assert_eq!(must_change(&entry, None, at(0)), is_free_ipa);
             assert!(!must_change(&entry, None, at(-1)));
-            assert!(!must_change(&entry, Some(Notice::LastTimes(1)), at(0)));
+            assert!(!must_change(
+                &entry,
+                Some(ExpiryWarning::GraceLogins(1)),
+                at(0)
+            ));
             let week = Duration::from_secs(7 * 86_400);
             let told = |now| notice(&entry, None, week, now);
-            assert_eq!(told(at(-3600)), Some(Notice::ExpiresIn(3600)));
+            assert_eq!(told(at(-3600)), Some(ExpiryWarning::ExpiresIn(3600)));
             assert_eq!(told(at(-8 * 86_400)), None);
         }
     }

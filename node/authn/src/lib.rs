@@ -54,8 +54,8 @@ use castor_util::clock;
 
 pub use admission::{AccountState, Admission, Admitted, Trace};
 use attributes::{Source, Sources};
-pub use castor_ldap::Weakness;
-pub use castor_ldap::state::Notice;
+pub use castor_ldap::PasswordViolation;
+pub use castor_ldap::state::ExpiryWarning;
 use conflicts::{ConflictLog, NameCheck, check_name};
 pub use credential::Credential;
 pub use in_force::{Entries, InForce};

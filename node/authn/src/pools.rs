@@ -64,7 +64,7 @@ impl Collector for Pools {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        for (pool, status) in self.directory.pools() {
+        for (pool, status) in self.directory.pool_statuses() {
             let values = [
                 status.connections as f64,
                 status.idle as f64,

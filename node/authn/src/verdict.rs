@@ -1,7 +1,7 @@
 //! The answers of a handler and of the chain.
 
 use super::attributes::IncompleteSource;
-use super::{Notice, PasswordVersion, Weakness};
+use super::{ExpiryWarning, PasswordVersion, PasswordViolation};
 use castor_user::{Account, AccountId};
 
 /// Why a handler refuses a credential. For the audit record only: the user gets one text for most reasons.
@@ -83,7 +83,7 @@ pub struct AccountDetails {
     /// When this node read the hash, if each node has its own copy. Copies can differ in their salts.
     pub password_loaded: Option<tokio::time::Instant>,
     /// A notice about the password.
-    pub notice: Option<Notice>,
+    pub notice: Option<ExpiryWarning>,
     /// Whether the password must be changed. Only an admission says so: a sign-in with that password is refused.
     pub must_change: bool,
     /// Why a login with the password would be refused. Only an admission reports it, and it decides nothing.
@@ -111,7 +111,7 @@ pub enum Decision {
         /// The name of the handler that accepted it.
         handler: &'static str,
         /// A notice about the user's password.
-        notice: Option<Notice>,
+        notice: Option<ExpiryWarning>,
         /// The sources of attributes that did not answer in full.
         without: Vec<IncompleteSource>,
         /// The stable id of the account.
@@ -140,7 +140,7 @@ pub enum NewPassword {
     /// The old one is wrong, or the account cannot be used.
     Refused,
     /// The rules of the source do not allow the new password.
-    NotGood(Weakness),
+    NotGood(PasswordViolation),
     /// Passwords cannot be changed here.
     NotHere,
     /// The source does not answer.

@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use zeroize::Zeroizing;
 
-use crate::error::{Error, remedy, says};
-use crate::message::{self, Answer, Entry, Outcome, Scope, Search};
+use crate::error::{LdapError, format_diagnostic, remedy};
+use crate::message::{self, Entry, LdapResult, Response, Scope, SearchRequest};
 use crate::servers::ServerState;
 use castor_ldap_syntax::ber;
 use castor_ldap_syntax::filter::{Template, Values};
@@ -27,43 +27,43 @@ use castor_util::addresses;
 
 /// Limits for what one server can make this process do.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub struct ConnectionLimits {
     /// Time for connecting, including encryption.
-    pub connect: Duration,
+    pub connect_timeout: Duration,
     /// Time for one operation, including all its answers.
-    pub answer: Duration,
+    pub operation_timeout: Duration,
     /// Size of one message in bytes.
-    pub message: usize,
+    pub max_message_bytes: usize,
     /// Size of all answers to one operation in bytes.
-    pub answers: usize,
+    pub max_response_bytes: usize,
     /// Entries of one search.
-    pub entries: usize,
+    pub max_entries: usize,
 }
 
-impl Default for Limits {
+impl Default for ConnectionLimits {
     fn default() -> Self {
         Self {
-            connect: Duration::from_millis(1_500),
-            answer: Duration::from_secs(5),
-            message: 1 << 20,
-            answers: 8 << 20,
-            entries: 10_000,
+            connect_timeout: Duration::from_millis(1_500),
+            operation_timeout: Duration::from_secs(5),
+            max_message_bytes: 1 << 20,
+            max_response_bytes: 8 << 20,
+            max_entries: 10_000,
         }
     }
 }
 
 /// Whether a code says that this server cannot serve now.
-pub(crate) fn is_trouble(code: u32) -> bool {
+pub(crate) fn is_server_unavailable(code: u32) -> bool {
     matches!(code, 51 | 52 | 80)
 }
 
 /// The identity that a server assigns to a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Bound {
+pub(crate) enum BoundIdentity {
     /// `dn:…`, or `u:DOMAIN\name` in Active Directory.
-    Name(String),
+    AuthzId(String),
     /// Numbers in Active Directory: `objectSid` of the person and of their groups.
-    Numbers(Vec<Vec<u8>>),
+    Sids(Vec<Vec<u8>>),
 }
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
@@ -72,68 +72,70 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for T {}
 /// A connection.
 pub(crate) struct Connection {
     stream: Box<dyn Stream>,
-    known: Arc<ServerState>,
-    limits: Limits,
-    number: i32,
+    server_state: Arc<ServerState>,
+    limits: ConnectionLimits,
+    message_id: i32,
     /// Whether no operation is under way.
-    is_free: bool,
+    is_idle: bool,
     /// Whether the connection must not be used again: the server has said that it cannot serve now, or still
     /// sends answers that are not read.
-    is_tired: bool,
+    must_close: bool,
     /// Size of the answers to this operation so far, in bytes.
-    taken: usize,
+    response_bytes: usize,
 }
 
 impl std::fmt::Debug for Connection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Connection({})", self.known.server)
+        write!(f, "Connection({})", self.server_state.server)
     }
 }
 
 impl Connection {
     /// Connects, with the encryption that the server's address demands.
     pub(crate) async fn open(
-        known: &Arc<ServerState>,
+        server_state: &Arc<ServerState>,
         tls: &Arc<ClientConfig>,
-        limits: Limits,
-    ) -> Result<Self, Error> {
-        let server = &known.server;
+        limits: ConnectionLimits,
+    ) -> Result<Self, LdapError> {
+        let server = &server_state.server;
         let opened = async {
             let found = lookup_host((server.host.as_str(), server.port)).await;
-            let found: Vec<SocketAddr> = found.map_err(|error| cannot(server, &error))?.collect();
+            let found: Vec<SocketAddr> = found
+                .map_err(|error| connect_error(server, &error))?
+                .collect();
             let connect = |address| async move {
-                match Self::connect(known, address, tls, limits).await {
-                    Err(Error::Connect { why, .. }) => Err(io::Error::other(why)),
+                match Self::connect(server_state, address, tls, limits).await {
+                    Err(LdapError::Connect { cause, .. }) => Err(io::Error::other(cause)),
                     // A server that refuses for another reason has answered.
                     opened => Ok(opened),
                 }
             };
-            let opened = addresses::first(&found, limits.connect, connect).await;
-            opened.map_err(|error| cannot(server, &error))?
+            let opened = addresses::first(&found, limits.connect_timeout, connect).await;
+            opened.map_err(|error| connect_error(server, &error))?
         };
-        let opened = timeout(limits.connect, opened).await;
-        opened.unwrap_or_else(|_| Err(cannot(server, &"no answer in time")))
+        let opened = timeout(limits.connect_timeout, opened).await;
+        opened.unwrap_or_else(|_| Err(connect_error(server, &"no answer in time")))
     }
 
     async fn connect(
-        known: &Arc<ServerState>,
+        server_state: &Arc<ServerState>,
         address: SocketAddr,
         tls: &Arc<ClientConfig>,
-        limits: Limits,
-    ) -> Result<Self, Error> {
-        let server = &known.server;
+        limits: ConnectionLimits,
+    ) -> Result<Self, LdapError> {
+        let server = &server_state.server;
         let stream = TcpStream::connect(address).await;
-        let stream = stream.map_err(|error| cannot(server, &error))?;
+        let stream = stream.map_err(|error| connect_error(server, &error))?;
         let set = stream.set_nodelay(true);
-        set.map_err(|error| cannot(server, &error))?;
+        set.map_err(|error| connect_error(server, &error))?;
         let mut connection = Self {
             stream: Box::new(stream),
-            known: Arc::clone(known),
+            server_state: Arc::clone(server_state),
             limits,
-            number: 0,
-            is_free: true,
-            is_tired: false,
-            taken: 0,
+            message_id: 0,
+            is_idle: true,
+            must_close: false,
+            response_bytes: 0,
         };
         match server.security {
             Security::Plain => return Ok(connection),
@@ -142,40 +144,44 @@ impl Connection {
         }
         // Unencrypted bytes that arrived before must be ignored: they are dropped with the buffer
         // of the old connection.
-        let wrong = |why: String| Error::Tls {
+        let tls_error = |cause: String| LdapError::Tls {
             server: server.to_string(),
-            why,
+            cause,
         };
         let name = match server.host.parse::<IpAddr>() {
             Ok(address) => ServerName::IpAddress(address.into()),
             Err(_) => {
-                ServerName::try_from(server.host.clone()).map_err(|e| wrong(e.to_string()))?
+                ServerName::try_from(server.host.clone()).map_err(|e| tls_error(e.to_string()))?
             }
         };
         let encrypted = TlsConnector::from(Arc::clone(tls)).connect(name, connection.stream);
-        let stream = encrypted.await.map_err(|error| wrong(error.to_string()))?;
+        let stream = encrypted
+            .await
+            .map_err(|error| tls_error(error.to_string()))?;
         connection.stream = Box::new(stream);
         Ok(connection)
     }
 
-    async fn start_tls(&mut self) -> Result<(), Error> {
-        let number = self.next_number();
-        let outcome = self.operate(number, &message::start_tls(number)).await?;
-        self.expect(outcome, "StartTLS").map(|_| ())
+    async fn start_tls(&mut self) -> Result<(), LdapError> {
+        let message_id = self.next_message_id();
+        let outcome = self
+            .send_request(message_id, &message::encode_start_tls(message_id))
+            .await?;
+        self.require_success(outcome, "StartTLS").map(|_| ())
     }
 
-    fn next_number(&mut self) -> i32 {
-        self.number = self.number.checked_add(1).unwrap_or(1);
-        self.number
+    fn next_message_id(&mut self) -> i32 {
+        self.message_id = self.message_id.checked_add(1).unwrap_or(1);
+        self.message_id
     }
 
     /// Whether it can be used: no operation is under way, and the server has not closed it.
-    pub(crate) fn is_fresh(&mut self) -> bool {
+    pub(crate) fn is_reusable(&mut self) -> bool {
         let mut byte = [0];
         let mut buffer = ReadBuf::new(&mut byte);
         let mut context = Context::from_waker(Waker::noop());
         // There is no open request, so anything to read means that the server ends the connection.
-        self.is_free
+        self.is_idle
             && Pin::new(&mut self.stream)
                 .poll_read(&mut context, &mut buffer)
                 .is_pending()
@@ -183,50 +189,62 @@ impl Connection {
 
     /// The server that it leads to.
     pub(crate) fn server(&self) -> &Arc<ServerState> {
-        &self.known
+        &self.server_state
     }
 
-    async fn in_time<T>(
+    async fn run_operation<T>(
         &mut self,
-        to: &'static str,
-        operation: impl AsyncFnOnce(&mut Self) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        self.within(self.limits.answer, to, operation).await
+        operation: &'static str,
+        run: impl AsyncFnOnce(&mut Self) -> Result<T, LdapError>,
+    ) -> Result<T, LdapError> {
+        self.run_with_timeout(self.limits.operation_timeout, operation, run)
+            .await
     }
 
-    async fn within<T>(
+    async fn run_with_timeout<T>(
         &mut self,
         limit: Duration,
-        to: &'static str,
-        operation: impl AsyncFnOnce(&mut Self) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        self.is_free = false;
-        self.taken = 0;
-        let done = timeout(limit, operation(self)).await;
+        operation: &'static str,
+        run: impl AsyncFnOnce(&mut Self) -> Result<T, LdapError>,
+    ) -> Result<T, LdapError> {
+        self.is_idle = false;
+        self.response_bytes = 0;
+        let done = timeout(limit, run(self)).await;
         let done = done.unwrap_or_else(|_| {
-            self.known.silent();
-            Err(Error::slow(&self.known.server, to))
+            self.server_state.record_timeout();
+            Err(LdapError::operation_timeout(
+                &self.server_state.server,
+                operation,
+            ))
         })?;
-        if !self.is_tired {
-            self.known.heard();
+        if !self.must_close {
+            self.server_state.record_response();
         }
-        self.is_free = !self.is_tired;
+        self.is_idle = !self.must_close;
         Ok(done)
     }
 
     /// Asks for the entry that describes the server itself, to find out whether it answers at all.
-    pub(crate) async fn ask(&mut self) -> Result<(), Error> {
-        let limit = self.limits.connect.min(self.limits.answer);
-        self.within(limit, "the root DSE query", async |this| {
-            let number = this.next_number();
-            let (everything, nothing) = (Template::everything(), ["1.1".to_owned()]);
-            let search = itself(&everything, &nothing);
-            this.write(&message::search(number, &search)).await?;
-            match this.collect(number, 1, &mut Vec::new()).await? {
-                Some(end) if is_trouble(end.code) => Err(this.refused(&end, "the root DSE query")),
+    pub(crate) async fn probe(&mut self) -> Result<(), LdapError> {
+        let limit = self
+            .limits
+            .connect_timeout
+            .min(self.limits.operation_timeout);
+        self.run_with_timeout(limit, "the root DSE query", async |this| {
+            let message_id = this.next_message_id();
+            let (everything, no_attributes) = (Template::everything(), ["1.1".to_owned()]);
+            let search = root_dse_search(&everything, &no_attributes);
+            this.write(&message::encode_search(message_id, &search))
+                .await?;
+            match this.read_entries(message_id, 1, &mut Vec::new()).await? {
+                Some(end) if is_server_unavailable(end.code) => {
+                    Err(this.refusal_error(&end, "the root DSE query"))
+                }
                 // Whatever else the end says, it is an answer.
                 Some(_) => Ok(()),
-                None => Err(this.wrong("the server returned more entries than requested")),
+                None => {
+                    Err(this.invalid_response("the server returned more entries than requested"))
+                }
             }
         })
         .await
@@ -238,119 +256,135 @@ impl Connection {
         &mut self,
         name: &str,
         password: &Zeroizing<String>,
-    ) -> Result<Outcome, Error> {
+    ) -> Result<LdapResult, LdapError> {
         if password.is_empty() || password.contains('\0') || name.is_empty() {
-            return Ok(Outcome {
+            return Ok(LdapResult {
                 code: 49,
-                ..Outcome::default()
+                ..LdapResult::default()
             });
         }
-        self.in_time("a bind", async |this| {
-            let number = this.next_number();
-            this.operate(number, &message::bind(number, name, password))
-                .await
+        self.run_operation("a bind", async |this| {
+            let message_id = this.next_message_id();
+            this.send_request(
+                message_id,
+                &message::encode_bind(message_id, name, password),
+            )
+            .await
         })
         .await
     }
 
     /// The same for an account of Castor's own.
-    pub(crate) async fn bind_as_service(
+    pub(crate) async fn bind_search_account(
         &mut self,
         name: &str,
         password: &Zeroizing<String>,
-    ) -> Result<(), Error> {
+    ) -> Result<(), LdapError> {
         let outcome = self.bind(name, password).await?;
-        self.expect(outcome, "the bind as bind_dn").map(|_| ())
+        self.require_success(outcome, "the bind as bind_dn")
+            .map(|_| ())
     }
 
     /// The identity that the server assigns to this connection.
-    pub(crate) async fn who_am_i(&mut self) -> Result<Bound, Error> {
-        let outcome = self.in_time("the whoami request", async |this| {
-            let number = this.next_number();
-            this.operate(number, &message::who_am_i(number)).await
+    pub(crate) async fn who_am_i(&mut self) -> Result<BoundIdentity, LdapError> {
+        let outcome = self.run_operation("the whoami request", async |this| {
+            let message_id = this.next_message_id();
+            this.send_request(message_id, &message::encode_who_am_i(message_id))
+                .await
         });
         let outcome = outcome.await?;
         // Samba's Active Directory does not support this request.
         if outcome.code == 2 {
-            let numbers = self.token().await?;
-            if !numbers.is_empty() {
-                return Ok(Bound::Numbers(numbers));
+            let sids = self.read_token_groups().await?;
+            if !sids.is_empty() {
+                return Ok(BoundIdentity::Sids(sids));
             }
         }
-        let outcome = self.expect(outcome, "the whoami request")?;
+        let outcome = self.require_success(outcome, "the whoami request")?;
         let name = outcome.value.unwrap_or_default();
-        Ok(Bound::Name(String::from_utf8_lossy(&name).into_owned()))
+        Ok(BoundIdentity::AuthzId(
+            String::from_utf8_lossy(&name).into_owned(),
+        ))
     }
 
     /// What Active Directory says about the account of this connection: its own number, and those
     /// of its groups.
-    async fn token(&mut self) -> Result<Vec<Vec<u8>>, Error> {
+    async fn read_token_groups(&mut self) -> Result<Vec<Vec<u8>>, LdapError> {
         let (everything, groups) = (Template::everything(), ["tokenGroups".to_owned()]);
-        let found = self.search(&itself(&everything, &groups)).await?;
+        let found = self.search(&root_dse_search(&everything, &groups)).await?;
         let found = found.into_iter().next();
         Ok(found.map_or_else(Vec::new, |root| root.values("tokenGroups").to_vec()))
     }
 
     /// Replaces a value of an entry's attribute. Never repeated, because it may be a password.
-    pub(crate) async fn exchange(
+    pub(crate) async fn replace_value(
         &mut self,
         dn: &str,
         attribute: &str,
         old: &[u8],
         new: &[u8],
-    ) -> Result<Outcome, Error> {
-        self.in_time("a change", async |this| {
-            let number = this.next_number();
-            let request = message::exchange(number, dn, attribute, old, new);
-            this.operate(number, &request).await
+    ) -> Result<LdapResult, LdapError> {
+        self.run_operation("a change", async |this| {
+            let message_id = this.next_message_id();
+            let request = message::encode_replace_value(message_id, dn, attribute, old, new);
+            this.send_request(message_id, &request).await
         })
         .await
     }
 
     /// Changes a password with the extended operation for that: of an entry, or of the account of this
     /// connection. Never repeated.
-    pub(crate) async fn new_password(
+    pub(crate) async fn modify_password(
         &mut self,
         dn: Option<&str>,
         old: &str,
         new: &str,
-    ) -> Result<Outcome, Error> {
-        self.in_time("a change", async |this| {
-            let number = this.next_number();
-            let request = message::new_password(number, dn, old, new);
-            this.operate(number, &request).await
+    ) -> Result<LdapResult, LdapError> {
+        self.run_operation("a change", async |this| {
+            let message_id = this.next_message_id();
+            let request = message::encode_password_modify(message_id, dn, old, new);
+            this.send_request(message_id, &request).await
         })
         .await
     }
 
     /// Finds all entries, page by page.
-    pub(crate) async fn search(&mut self, search: &Search<'_>) -> Result<Vec<Entry>, Error> {
-        self.in_time("a search", async |this| {
+    pub(crate) async fn search(
+        &mut self,
+        search: &SearchRequest<'_>,
+    ) -> Result<Vec<Entry>, LdapError> {
+        self.run_operation("a search", async |this| {
             let mut found = Vec::new();
             let mut cookie = Vec::new();
             loop {
                 let page = search.page.map(|(size, _)| (size, cookie.as_slice()));
-                let search = Search { page, ..*search };
-                let number = this.next_number();
-                this.write(&message::search(number, &search)).await?;
-                let most = match search.at_most {
-                    0 => this.limits.entries,
-                    most => most.into(),
+                let search = SearchRequest { page, ..*search };
+                let message_id = this.next_message_id();
+                this.write(&message::encode_search(message_id, &search))
+                    .await?;
+                let max_entries = match search.size_limit {
+                    0 => this.limits.max_entries,
+                    max_entries => max_entries.into(),
                 };
-                let outcome = match this.collect(number, most, &mut found).await? {
+                let outcome = match this
+                    .read_entries(message_id, max_entries, &mut found)
+                    .await?
+                {
                     Some(outcome) => outcome,
                     // Samba sends all entries, however few are requested: the rest stays unread, and the connection is not
                     // used again.
-                    None if search.at_most > 0 => {
-                        this.is_tired = true;
+                    None if search.size_limit > 0 => {
+                        this.must_close = true;
                         return Ok(found);
                     }
-                    None => return Err(this.wrong("the search returned too many entries")),
+                    None => {
+                        return Err(this.invalid_response("the search returned too many entries"));
+                    }
                 };
                 match outcome.code {
                     // There are more entries than requested.
-                    4 if search.at_most > 0 && found.len() == most => return Ok(found),
-                    _ => drop(this.expect(outcome.clone(), "a search")?),
+                    4 if search.size_limit > 0 && found.len() == max_entries => return Ok(found),
+                    _ => drop(this.require_success(outcome.clone(), "a search")?),
                 }
                 match outcome.next_page() {
                     Some(next) => cookie = next,
@@ -362,129 +396,148 @@ impl Connection {
     }
 
     /// The entries of one answer and its end; no end when there are more than allowed.
-    async fn collect(
+    async fn read_entries(
         &mut self,
-        number: i32,
-        most: usize,
+        message_id: i32,
+        max_entries: usize,
         found: &mut Vec<Entry>,
-    ) -> Result<Option<Outcome>, Error> {
+    ) -> Result<Option<LdapResult>, LdapError> {
         loop {
-            match self.read(number).await? {
-                Answer::Entry(entry) if found.len() < most => found.push(entry),
-                Answer::Entry(_) => return Ok(None),
-                Answer::Reference => {}
-                Answer::Done(outcome) => return Ok(Some(outcome)),
+            match self.read(message_id).await? {
+                Response::Entry(entry) if found.len() < max_entries => found.push(entry),
+                Response::Entry(_) => return Ok(None),
+                Response::Reference => {}
+                Response::Done(outcome) => return Ok(Some(outcome)),
             }
         }
     }
 
-    fn expect(&self, outcome: Outcome, what: &'static str) -> Result<Outcome, Error> {
+    fn require_success(
+        &self,
+        outcome: LdapResult,
+        operation: &'static str,
+    ) -> Result<LdapResult, LdapError> {
         if outcome.code == 0 {
             return Ok(outcome);
         }
-        Err(self.refused(&outcome, what))
+        Err(self.refusal_error(&outcome, operation))
     }
 
     /// The error when a server refuses an operation of Castor's own.
-    pub(crate) fn refused(&self, outcome: &Outcome, what: &'static str) -> Error {
-        Error::Refused {
-            server: self.known.server.to_string(),
-            what,
+    pub(crate) fn refusal_error(&self, outcome: &LdapResult, operation: &'static str) -> LdapError {
+        LdapError::Refused {
+            server: self.server_state.server.to_string(),
+            operation,
             code: outcome.code,
-            says: says(&outcome.says),
+            diagnostic: format_diagnostic(&outcome.diagnostic),
             remedy: remedy(outcome.code),
         }
     }
 
-    async fn operate(&mut self, number: i32, request: &[u8]) -> Result<Outcome, Error> {
+    async fn send_request(
+        &mut self,
+        message_id: i32,
+        request: &[u8],
+    ) -> Result<LdapResult, LdapError> {
         self.write(request).await?;
-        match self.read(number).await? {
-            Answer::Done(outcome) => Ok(outcome),
-            Answer::Entry(_) | Answer::Reference => Err(self.wrong("unexpected response type")),
+        match self.read(message_id).await? {
+            Response::Done(outcome) => Ok(outcome),
+            Response::Entry(_) | Response::Reference => {
+                Err(self.invalid_response("unexpected response type"))
+            }
         }
     }
 
-    async fn write(&mut self, request: &[u8]) -> Result<(), Error> {
+    async fn write(&mut self, request: &[u8]) -> Result<(), LdapError> {
         let written = async {
             self.stream.write_all(request).await?;
             self.stream.flush().await
         };
-        written.await.map_err(|_| self.closed(""))
+        written.await.map_err(|_| self.closed_error(""))
     }
 
-    fn closed(&self, text: &str) -> Error {
-        Error::Closed {
-            server: self.known.server.to_string(),
-            says: says(text),
+    fn closed_error(&self, text: &str) -> LdapError {
+        LdapError::Closed {
+            server: self.server_state.server.to_string(),
+            diagnostic: format_diagnostic(text),
         }
     }
 
-    pub(crate) fn wrong(&self, what: &'static str) -> Error {
-        Error::Answer {
-            server: self.known.server.to_string(),
-            what,
+    pub(crate) fn invalid_response(&self, reason: &'static str) -> LdapError {
+        LdapError::InvalidResponse {
+            server: self.server_state.server.to_string(),
+            reason,
         }
     }
 
     /// The next message, which must be an answer to this request.
-    async fn read(&mut self, number: i32) -> Result<Answer, Error> {
+    async fn read(&mut self, message_id: i32) -> Result<Response, LdapError> {
         let message = self.read_message().await?;
-        match message::read(&message) {
-            Ok((found, answer)) if found == i64::from(number) => {
+        match message::decode(&message) {
+            Ok((found, response)) if found == i64::from(message_id) => {
                 // The server is busy, unavailable, or has a problem of its own.
-                if matches!(&answer, Answer::Done(end) if is_trouble(end.code)) {
-                    self.is_tired = true;
-                    self.known.cannot_serve();
+                if matches!(&response, Response::Done(end) if is_server_unavailable(end.code)) {
+                    self.must_close = true;
+                    self.server_state.record_failure();
                 }
-                Ok(answer)
+                Ok(response)
             }
             // The notice of disconnection has the number 0.
-            Ok((0, Answer::Done(notice))) => Err(self.closed(&notice.says)),
-            Ok(_) => Err(self.wrong("the response is for another request")),
-            Err(ber::Malformed) => Err(self.wrong("the response is not valid LDAP")),
+            Ok((0, Response::Done(notice))) => Err(self.closed_error(&notice.diagnostic)),
+            Ok(_) => Err(self.invalid_response("the response is for another request")),
+            Err(ber::Malformed) => Err(self.invalid_response("the response is not valid LDAP")),
         }
     }
 
-    async fn read_message(&mut self) -> Result<Vec<u8>, Error> {
+    async fn read_message(&mut self) -> Result<Vec<u8>, LdapError> {
         let mut message = Vec::with_capacity(512);
         let (head, length) = loop {
             match ber::head(&message) {
                 Ok(Some(found)) => break found,
-                Ok(None) => message.push(self.stream.read_u8().await.map_err(|_| self.closed(""))?),
-                Err(ber::Malformed) => return Err(self.wrong("the response is not valid LDAP")),
+                Ok(None) => message.push(
+                    self.stream
+                        .read_u8()
+                        .await
+                        .map_err(|_| self.closed_error(""))?,
+                ),
+                Err(ber::Malformed) => {
+                    return Err(self.invalid_response("the response is not valid LDAP"));
+                }
             }
         };
-        self.taken = self.taken.saturating_add(length);
-        if length > self.limits.message || self.taken > self.limits.answers {
-            return Err(self.wrong("the response is too large"));
+        self.response_bytes = self.response_bytes.saturating_add(length);
+        if length > self.limits.max_message_bytes
+            || self.response_bytes > self.limits.max_response_bytes
+        {
+            return Err(self.invalid_response("the response is too large"));
         }
         // The buffer grows with the bytes that arrive: a length alone does not allocate memory.
         let mut rest = (&mut self.stream).take(length as u64);
         let read = rest.read_to_end(&mut message).await;
         if read.is_err() || message.len() != head + length {
-            return Err(self.closed(""));
+            return Err(self.closed_error(""));
         }
         Ok(message)
     }
 }
 
-fn cannot(server: &Server, why: &dyn std::fmt::Display) -> Error {
-    Error::Connect {
+fn connect_error(server: &Server, cause: &dyn std::fmt::Display) -> LdapError {
+    LdapError::Connect {
         server: server.to_string(),
-        why: why.to_string(),
+        cause: cause.to_string(),
     }
 }
 
 /// A search for the entry that describes the server itself.
-fn itself<'a>(everything: &'a Template, attributes: &'a [String]) -> Search<'a> {
-    Search {
+fn root_dse_search<'a>(everything: &'a Template, attributes: &'a [String]) -> SearchRequest<'a> {
+    SearchRequest {
         base: "",
         scope: Scope::Base,
         filter: everything,
         values: Values::default(),
         attributes,
         page: None,
-        at_most: 0,
+        size_limit: 0,
     }
 }
 
@@ -497,7 +550,7 @@ mod tests {
     use super::*;
 
     /// A server that answers the first request with these bytes, and then nothing more.
-    async fn answering(bytes: Vec<u8>) -> Connection {
+    async fn connect_to_mock(bytes: Vec<u8>) -> Connection {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = Server {
             host: "127.0.0.1".to_owned(),
@@ -518,25 +571,25 @@ mod tests {
             .with_root_certificates(RootCertStore::empty())
             .with_no_client_auth();
         let (server, tls) = (Arc::new(ServerState::new(server)), Arc::new(tls));
-        let opened = Connection::open(&server, &tls, Limits::default()).await;
+        let opened = Connection::open(&server, &tls, ConnectionLimits::default()).await;
         opened.unwrap()
     }
 
     #[tokio::test]
-    async fn a_server_that_sends_more_than_was_asked_for_is_heard_no_further() {
+    async fn connection_is_discarded_when_the_server_ignores_the_size_limit() {
         // Samba's answer to a search for at most two: one entry without attributes after the other.
         let entry = b"\x30\x0d\x02\x01\x01\x64\x08\x04\x04cn=a\x30\0";
-        let mut connection = answering(entry.repeat(3)).await;
-        let search = Search {
+        let mut connection = connect_to_mock(entry.repeat(3)).await;
+        let search = SearchRequest {
             base: "",
             scope: Scope::Subtree,
             filter: &Template::everything(),
             values: Values::default(),
             attributes: &[],
             page: None,
-            at_most: 2,
+            size_limit: 2,
         };
         assert_eq!(connection.search(&search).await.unwrap().len(), 2);
-        assert!(!connection.is_fresh(), "the rest could still come");
+        assert!(!connection.is_reusable(), "the rest could still come");
     }
 }

@@ -6,21 +6,21 @@ use std::time::Duration;
 use rustls::ClientConfig;
 use zeroize::Zeroizing;
 
-use crate::connection::{Bound, Connection, Limits};
-use crate::error::Error;
-use crate::groups::Groups;
-use crate::message::{Entry, Scope, Search};
-use crate::pool::{Account, Pool, PoolSettings, PoolStatus};
+use crate::connection::{BoundIdentity, Connection, ConnectionLimits};
+use crate::error::LdapError;
+use crate::groups::GroupSearch;
+use crate::message::{Entry, Scope, SearchRequest};
+use crate::pool::{Pool, PoolSettings, PoolStatus, SearchAccount};
 use crate::ranges;
-use crate::servers::Servers;
-use crate::state::{self, Notice, Problem, Refusal, Standing};
+use crate::servers::ServerSet;
+use crate::state::{self, BindRejection, BindStatus, ExpiryWarning, RejectionReason};
 use castor_ldap_syntax::Server;
 use castor_ldap_syntax::dn;
 use castor_ldap_syntax::filter::{Template, Values};
 
 /// Attributes that identify a person and say whether the account is in use; fetched together with the configured
 /// ones.
-const OF_STATE: [&str; 8] = [
+const STATE_ATTRIBUTES: [&str; 8] = [
     "sAMAccountName",
     "objectSid",
     "userAccountControl",
@@ -33,7 +33,7 @@ const OF_STATE: [&str; 8] = [
 
 /// Where the entries of people are.
 #[derive(Debug, Clone)]
-pub struct SearchBase {
+pub struct UserSearch {
     /// The entries above them.
     pub bases: Vec<String>,
     /// How far below these a search goes.
@@ -41,19 +41,19 @@ pub struct SearchBase {
     /// The filter that finds a person by name.
     pub filter: Template,
     /// Whether a directory may treat two names as the same: it ignores case, accents and more.
-    pub is_alike: fn(&str, &str) -> bool,
+    pub names_match: fn(&str, &str) -> bool,
 }
 
-impl SearchBase {
+impl UserSearch {
     /// Whether an entry can be the result for a name; when its names cannot be read, it can.
-    fn may_be(&self, entry: &Entry, user: &str) -> bool {
+    fn may_match(&self, entry: &Entry, user: &str) -> bool {
         let Some(names) = self.filter.named_by() else {
             return true;
         };
         let mut values = names.iter().flat_map(|name| entry.values(name)).peekable();
         let is_user = |value: &Vec<u8>| {
             let text = std::str::from_utf8(value);
-            text.is_ok_and(|text| (self.is_alike)(text, user))
+            text.is_ok_and(|text| (self.names_match)(text, user))
         };
         values.peek().is_none() || values.any(is_user)
     }
@@ -61,32 +61,32 @@ impl SearchBase {
 
 /// How to reach a directory.
 #[derive(Debug)]
-pub struct Settings {
+pub struct DirectorySettings {
     /// Its servers, the preferred one first.
     pub servers: Vec<Server>,
     /// The TLS settings with the trusted certificate authorities.
     pub tls: Arc<ClientConfig>,
     /// Limits of one connection.
-    pub limits: Limits,
+    pub limits: ConnectionLimits,
     /// The account that searches; when absent, searches are anonymous.
-    pub account: Option<Account>,
+    pub account: Option<SearchAccount>,
     /// Where the entries of people are.
-    pub place: SearchBase,
+    pub user_search: UserSearch,
     /// The name that people bind with when they are not searched for first.
-    pub direct: Option<dn::Template>,
+    pub direct_bind: Option<dn::Template>,
     /// Attributes to fetch.
     pub attributes: Vec<String>,
     /// The groups of people.
-    pub groups: Option<Groups>,
+    pub groups: Option<GroupSearch>,
     /// Connections for searches.
-    pub searches: PoolSettings,
+    pub search_pool: PoolSettings,
     /// Connections for passwords.
-    pub binds: PoolSettings,
+    pub bind_pool: PoolSettings,
 }
 
 /// A person in the directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Person {
+pub struct LdapUser {
     /// The entry.
     pub entry: Entry,
     /// The names of their groups.
@@ -95,127 +95,128 @@ pub struct Person {
 
 /// The result of a search for a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Lookup {
+pub enum UserLookup {
     /// One person.
-    Found(Box<Person>),
+    Found(Box<LdapUser>),
     /// No person has this name.
-    Nobody,
+    NotFound,
     /// Several people: none of them may be used.
-    Several,
+    Ambiguous,
 }
 
 /// The result of a sign-in.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SignIn {
+pub enum AuthenticationResult {
     /// Name and password are right.
-    Accepted(Box<Person>, Option<Notice>),
+    Accepted(Box<LdapUser>, Option<ExpiryWarning>),
     /// The sign-in is refused.
-    Refused(Refusal),
+    Refused(BindRejection),
     /// No person has this name.
-    Nobody,
+    NotFound,
     /// Several people have this name.
-    Several,
+    Ambiguous,
 }
 
 /// Lets a search be repeated once, on a connection to the next server if there is one.
 #[derive(Default)]
-struct Again {
+struct SearchRetry {
     is_used: bool,
 }
 
-impl Again {
-    fn may_help(&mut self, error: &Error, pool: &Pool) -> bool {
+impl SearchRetry {
+    fn should_retry(&mut self, error: &LdapError, pool: &Pool) -> bool {
         // Where no other server is left, a second question would only double the time.
-        let is_silent = matches!(error, Error::Slow { .. });
-        let may_help = error.is_passing() && !self.is_used && (!is_silent || pool.has_server());
+        let is_timeout = matches!(error, LdapError::OperationTimeout { .. });
+        let should_retry =
+            error.is_transient() && !self.is_used && (!is_timeout || pool.has_available_server());
         self.is_used = true;
-        if may_help {
+        if should_retry {
             tracing::warn!(%error, "a search is repeated on another connection");
         }
-        may_help
+        should_retry
     }
 }
 
 /// A directory; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Directory(Arc<Inner>);
+pub struct Directory(Arc<DirectoryState>);
 
 #[derive(Debug)]
-struct Inner {
-    searches: Pool,
-    binds: Pool,
-    may_search: bool,
+struct DirectoryState {
+    search_pool: Pool,
+    bind_pool: Pool,
+    can_search: bool,
     /// Time for all steps of one request.
-    limit: Duration,
-    place: SearchBase,
-    direct: Option<dn::Template>,
+    request_timeout: Duration,
+    user_search: UserSearch,
+    direct_bind: Option<dn::Template>,
     attributes: Vec<String>,
-    groups: Option<Groups>,
+    groups: Option<GroupSearch>,
 }
 
 impl Directory {
     /// Does not connect yet.
-    pub fn new(settings: Settings) -> Self {
-        let servers = Servers::new(settings.servers, settings.tls, settings.limits);
+    pub fn new(settings: DirectorySettings) -> Self {
+        let servers = ServerSet::new(settings.servers, settings.tls, settings.limits);
         let servers = Arc::new(servers);
-        let of_state = OF_STATE.map(str::to_owned);
+        let state_attributes = STATE_ATTRIBUTES.map(str::to_owned);
         let mut attributes = settings.attributes;
-        attributes.extend(of_state);
-        let names = settings.place.filter.named_by().unwrap_or_default();
+        attributes.extend(state_attributes);
+        let names = settings.user_search.filter.named_by().unwrap_or_default();
         attributes.extend(names.into_iter().map(str::to_owned));
         attributes.sort_unstable();
         attributes.dedup();
-        Self(Arc::new(Inner {
-            limit: settings.limits.answer * 2,
-            may_search: settings.account.is_some() || settings.direct.is_none(),
-            searches: Pool::new("search", &servers, settings.account, settings.searches),
-            binds: Pool::new("password", &servers, None, settings.binds),
-            place: settings.place,
-            direct: settings.direct,
+        Self(Arc::new(DirectoryState {
+            request_timeout: settings.limits.operation_timeout * 2,
+            can_search: settings.account.is_some() || settings.direct_bind.is_none(),
+            search_pool: Pool::new("search", &servers, settings.account, settings.search_pool),
+            bind_pool: Pool::new("password", &servers, None, settings.bind_pool),
+            user_search: settings.user_search,
+            direct_bind: settings.direct_bind,
             attributes,
             groups: settings.groups,
         }))
     }
 
     /// The state of its two pools: for searches and for passwords.
-    pub fn pools(&self) -> [(&'static str, PoolStatus); 2] {
+    pub fn pool_statuses(&self) -> [(&'static str, PoolStatus); 2] {
         [
-            ("search", self.0.searches.status()),
-            ("password", self.0.binds.status()),
+            ("search", self.0.search_pool.status()),
+            ("password", self.0.bind_pool.status()),
         ]
     }
 
     /// How long ago the directory refused the account that searches; `None` if it has not, or has taken it since.
-    pub fn refused_since(&self) -> Option<Duration> {
-        self.0.searches.refused_since()
+    pub fn time_since_bind_failure(&self) -> Option<Duration> {
+        self.0.search_pool.time_since_bind_failure()
     }
 
     /// Whether people can be looked up without their password.
-    pub fn may_search(&self) -> bool {
-        self.0.may_search
+    pub fn can_search(&self) -> bool {
+        self.0.can_search
     }
 
     /// Searches for a person, with their groups.
     ///
     /// # Errors
     /// The directory does not answer the question.
-    pub async fn look_up(&self, user: &str) -> Result<Lookup, Error> {
-        let looked = async {
+    pub async fn look_up(&self, user: &str) -> Result<UserLookup, LdapError> {
+        let lookup = async {
             let mut found = self.find(user).await?;
-            if let Lookup::Found(person) = &mut found {
-                person.groups = self.groups_of(user, &person.entry).await?;
+            if let UserLookup::Found(ldap_user) = &mut found {
+                ldap_user.groups = self.find_groups(user, &ldap_user.entry).await?;
             }
             Ok(found)
         };
-        self.in_time(looked).await
+        self.with_timeout(lookup).await
     }
 
     /// Whether a person in this directory has the name.
     ///
     /// # Errors
     /// The directory does not answer the question.
-    pub async fn knows(&self, user: &str) -> Result<bool, Error> {
-        Ok(self.in_time(self.find(user)).await? != Lookup::Nobody)
+    pub async fn has_user(&self, user: &str) -> Result<bool, LdapError> {
+        Ok(self.with_timeout(self.find(user)).await? != UserLookup::NotFound)
     }
 
     /// Searches for entries by one attribute, whatever attribute people sign in with: with this value, or with any.
@@ -223,21 +224,21 @@ impl Directory {
     ///
     /// # Errors
     /// The directory does not answer the question.
-    pub async fn with(
+    pub async fn find_by_attribute(
         &self,
         attribute: &str,
         value: Option<&(impl AsRef<[u8]> + ?Sized)>,
-    ) -> Result<Vec<Entry>, Error> {
+    ) -> Result<Vec<Entry>, LdapError> {
         let filter = match value {
             Some(value) => Template::any_of(attribute, [value.as_ref().to_vec()].into_iter()),
             None => Template::present(attribute),
         };
-        self.in_time(async {
-            let mut again = Again::default();
+        self.with_timeout(async {
+            let mut retry = SearchRetry::default();
             loop {
-                let mut connection = self.0.searches.get().await?;
-                match self.entries(&mut connection, &filter, "").await {
-                    Err(error) if again.may_help(&error, &self.0.searches) => {}
+                let mut connection = self.0.search_pool.get().await?;
+                match self.search_users(&mut connection, &filter, "").await {
+                    Err(error) if retry.should_retry(&error, &self.0.search_pool) => {}
                     found => return found,
                 }
             }
@@ -246,35 +247,35 @@ impl Directory {
     }
 
     /// Connections that are bound as the account that searches.
-    pub(crate) fn searches(&self) -> &Pool {
-        &self.0.searches
+    pub(crate) fn search_pool(&self) -> &Pool {
+        &self.0.search_pool
     }
 
     /// Connections for passwords.
-    pub(crate) fn binds(&self) -> &Pool {
-        &self.0.binds
+    pub(crate) fn bind_pool(&self) -> &Pool {
+        &self.0.bind_pool
     }
 
     /// The name that a person binds with when they are not searched for first.
-    pub(crate) fn direct_name(&self, user: &str) -> Option<String> {
-        self.0.direct.as_ref().map(|name| name.fill(user))
+    pub(crate) fn direct_bind_name(&self, user: &str) -> Option<String> {
+        self.0.direct_bind.as_ref().map(|name| name.fill(user))
     }
 
     /// Applies one limit to all steps: after that time, the person at the login page has given up.
-    pub(crate) async fn in_time<T>(
+    pub(crate) async fn with_timeout<T>(
         &self,
-        work: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
-        let done = tokio::time::timeout(self.0.limit, work).await;
-        done.unwrap_or(Err(Error::Late))
+        work: impl Future<Output = Result<T, LdapError>>,
+    ) -> Result<T, LdapError> {
+        let done = tokio::time::timeout(self.0.request_timeout, work).await;
+        done.unwrap_or(Err(LdapError::RequestTimeout))
     }
 
-    pub(crate) async fn find(&self, user: &str) -> Result<Lookup, Error> {
-        let mut again = Again::default();
+    pub(crate) async fn find(&self, user: &str) -> Result<UserLookup, LdapError> {
+        let mut retry = SearchRetry::default();
         loop {
-            let mut connection = self.0.searches.get().await?;
+            let mut connection = self.0.search_pool.get().await?;
             match self.find_on(&mut connection, user).await {
-                Err(error) if again.may_help(&error, &self.0.searches) => {}
+                Err(error) if retry.should_retry(&error, &self.0.search_pool) => {}
                 found => return found,
             }
         }
@@ -284,45 +285,45 @@ impl Directory {
         &self,
         connection: &mut Connection,
         user: &str,
-    ) -> Result<Lookup, Error> {
-        let entries = self.entries(connection, &self.0.place.filter, user);
+    ) -> Result<UserLookup, LdapError> {
+        let entries = self.search_users(connection, &self.0.user_search.filter, user);
         let mut entries = entries.await?.into_iter();
         match (entries.next(), entries.next()) {
-            (None, _) => Ok(Lookup::Nobody),
-            (Some(_), Some(_)) => Ok(Lookup::Several),
-            (Some(entry), None) if !self.0.place.may_be(&entry, user) => {
-                Err(connection.wrong("the server returned another user's entry"))
+            (None, _) => Ok(UserLookup::NotFound),
+            (Some(_), Some(_)) => Ok(UserLookup::Ambiguous),
+            (Some(entry), None) if !self.0.user_search.may_match(&entry, user) => {
+                Err(connection.invalid_response("the server returned another user's entry"))
             }
             (Some(mut entry), None) => {
-                ranges::complete(connection, &mut entry).await?;
+                ranges::fetch_remaining(connection, &mut entry).await?;
                 let groups = Vec::new();
-                Ok(Lookup::Found(Box::new(Person { entry, groups })))
+                Ok(UserLookup::Found(Box::new(LdapUser { entry, groups })))
             }
         }
     }
 
     /// What a filter finds among people: two entries at most, enough to know whether there is
     /// exactly one.
-    async fn entries(
+    async fn search_users(
         &self,
         connection: &mut Connection,
         filter: &Template,
         user: &str,
-    ) -> Result<Vec<Entry>, Error> {
-        let place = &self.0.place;
+    ) -> Result<Vec<Entry>, LdapError> {
+        let user_search = &self.0.user_search;
         let mut entries = Vec::new();
-        for base in &place.bases {
-            let search = Search {
+        for base in &user_search.bases {
+            let search = SearchRequest {
                 base,
-                scope: place.scope,
+                scope: user_search.scope,
                 filter,
                 values: Values { user, dn: "" },
                 attributes: &self.0.attributes,
                 page: None,
-                at_most: 2,
+                size_limit: 2,
             };
             let found = connection.search(&search).await;
-            entries.extend(found.inspect_err(|_| self.0.searches.has_failed())?);
+            entries.extend(found.inspect_err(|_| self.0.search_pool.record_failure())?);
             // A third entry is not needed, and the rest may still be arriving on this connection.
             if entries.len() >= 2 {
                 break;
@@ -331,7 +332,7 @@ impl Directory {
         Ok(entries)
     }
 
-    async fn groups_of(&self, user: &str, entry: &Entry) -> Result<Vec<Vec<u8>>, Error> {
+    async fn find_groups(&self, user: &str, entry: &Entry) -> Result<Vec<Vec<u8>>, LdapError> {
         let Some(groups) = &self.0.groups else {
             return Ok(Vec::new());
         };
@@ -339,11 +340,11 @@ impl Directory {
             user,
             dn: &entry.dn,
         };
-        let mut again = Again::default();
+        let mut retry = SearchRetry::default();
         loop {
-            let mut connection = self.0.searches.get().await?;
-            match groups.of(&mut connection, values).await {
-                Err(error) if again.may_help(&error, &self.0.searches) => {}
+            let mut connection = self.0.search_pool.get().await?;
+            match groups.find_groups(&mut connection, values).await {
+                Err(error) if retry.should_retry(&error, &self.0.search_pool) => {}
                 found => return found,
             }
         }
@@ -355,97 +356,101 @@ impl Directory {
     /// # Errors
     /// The directory does not answer, or does not check the password: the attempt then does not
     /// count against the person.
-    pub async fn sign_in(&self, user: &str, password: &Zeroizing<String>) -> Result<SignIn, Error> {
-        self.in_time(async {
-            match &self.0.direct {
+    pub async fn authenticate(
+        &self,
+        user: &str,
+        password: &Zeroizing<String>,
+    ) -> Result<AuthenticationResult, LdapError> {
+        self.with_timeout(async {
+            match &self.0.direct_bind {
                 Some(name) => {
                     let name = name.fill(user);
-                    self.sign_in_directly(&name, user, password).await
+                    self.bind_then_search(&name, user, password).await
                 }
-                None => self.sign_in_as_found(user, password).await,
+                None => self.search_then_bind(user, password).await,
             }
         })
         .await
     }
 
-    async fn sign_in_as_found(
+    async fn search_then_bind(
         &self,
         user: &str,
         password: &Zeroizing<String>,
-    ) -> Result<SignIn, Error> {
-        let mut person = match self.find(user).await? {
-            Lookup::Nobody => return Ok(SignIn::Nobody),
-            Lookup::Several => return Ok(SignIn::Several),
-            Lookup::Found(person) => person,
+    ) -> Result<AuthenticationResult, LdapError> {
+        let mut ldap_user = match self.find(user).await? {
+            UserLookup::NotFound => return Ok(AuthenticationResult::NotFound),
+            UserLookup::Ambiguous => return Ok(AuthenticationResult::Ambiguous),
+            UserLookup::Found(ldap_user) => ldap_user,
         };
-        let mut connection = self.0.binds.get().await?;
-        let notice = match bind(&mut connection, &person.entry.dn, password).await? {
+        let mut connection = self.0.bind_pool.get().await?;
+        let notice = match bind(&mut connection, &ldap_user.entry.dn, password).await? {
             Ok(notice) => notice,
-            Err(refusal) => return Ok(SignIn::Refused(refusal)),
+            Err(refusal) => return Ok(AuthenticationResult::Refused(refusal)),
         };
         drop(connection);
-        person.groups = self.groups_of(user, &person.entry).await?;
-        Ok(SignIn::Accepted(person, notice))
+        ldap_user.groups = self.find_groups(user, &ldap_user.entry).await?;
+        Ok(AuthenticationResult::Accepted(ldap_user, notice))
     }
 
     /// Binds with a name made from what the person typed, and then searches for that person, with their own rights if
     /// there is no account for searches.
-    async fn sign_in_directly(
+    async fn bind_then_search(
         &self,
         name: &str,
         user: &str,
         password: &Zeroizing<String>,
-    ) -> Result<SignIn, Error> {
-        let mut connection = self.0.binds.get().await?;
+    ) -> Result<AuthenticationResult, LdapError> {
+        let mut connection = self.0.bind_pool.get().await?;
         let notice = match bind(&mut connection, name, password).await? {
             Ok(notice) => notice,
             Err(refusal) => {
                 drop(connection);
                 // Another directory may be asked only when no person here has the name.
-                let is_unknown = refusal.problem == Problem::WrongPassword
-                    && self.0.may_search
-                    && self.find(user).await? == Lookup::Nobody;
+                let is_unknown = refusal.reason == RejectionReason::WrongPassword
+                    && self.0.can_search
+                    && self.find(user).await? == UserLookup::NotFound;
                 return Ok(if is_unknown {
-                    SignIn::Nobody
+                    AuthenticationResult::NotFound
                 } else {
-                    SignIn::Refused(refusal)
+                    AuthenticationResult::Refused(refusal)
                 });
             }
         };
         let bound = connection.who_am_i().await?;
-        let found = if self.0.may_search {
+        let found = if self.0.can_search {
             drop(connection);
             let mut found = self.find(user).await?;
-            if let Lookup::Found(person) = &mut found {
-                person.groups = self.groups_of(user, &person.entry).await?;
+            if let UserLookup::Found(ldap_user) = &mut found {
+                ldap_user.groups = self.find_groups(user, &ldap_user.entry).await?;
             }
             found
         } else {
             let mut found = self.find_on(&mut connection, user).await?;
-            if let (Lookup::Found(person), Some(groups)) = (&mut found, &self.0.groups) {
+            if let (UserLookup::Found(ldap_user), Some(groups)) = (&mut found, &self.0.groups) {
                 let values = Values {
                     user,
-                    dn: &person.entry.dn,
+                    dn: &ldap_user.entry.dn,
                 };
-                person.groups = groups.of(&mut connection, values).await?;
+                ldap_user.groups = groups.find_groups(&mut connection, values).await?;
             }
             found
         };
         Ok(match found {
-            Lookup::Found(person) if is_entry(&bound, &person.entry) => {
-                SignIn::Accepted(person, notice)
+            UserLookup::Found(ldap_user) if is_bound_as(&bound, &ldap_user.entry) => {
+                AuthenticationResult::Accepted(ldap_user, notice)
             }
             // The same name belongs to one person in the bind and to another one in the search.
-            Lookup::Found(_) | Lookup::Several => SignIn::Several,
-            Lookup::Nobody => SignIn::Nobody,
+            UserLookup::Found(_) | UserLookup::Ambiguous => AuthenticationResult::Ambiguous,
+            UserLookup::NotFound => AuthenticationResult::NotFound,
         })
     }
 }
 
 /// Whether the identity that the server assigned after a sign-in belongs to this entry.
-pub(crate) fn is_entry(bound: &Bound, entry: &Entry) -> bool {
+pub(crate) fn is_bound_as(bound: &BoundIdentity, entry: &Entry) -> bool {
     match bound {
-        Bound::Name(name) => match name.split_once(':') {
+        BoundIdentity::AuthzId(name) => match name.split_once(':') {
             Some(("dn", dn)) => dn::folded(dn) == dn::folded(&entry.dn),
             Some(("u", name)) => {
                 let name = name.rsplit('\\').next().unwrap_or(name).to_lowercase();
@@ -454,10 +459,10 @@ pub(crate) fn is_entry(bound: &Bound, entry: &Entry) -> bool {
             _ => false,
         },
         // Groups have numbers, too, but no account state.
-        Bound::Numbers(numbers) => {
-            let own = entry.values("objectSid").first();
+        BoundIdentity::Sids(sids) => {
+            let object_sid = entry.values("objectSid").first();
             entry.text("userAccountControl").is_some()
-                && own.is_some_and(|own| numbers.contains(own))
+                && object_sid.is_some_and(|object_sid| sids.contains(object_sid))
         }
     }
 }
@@ -466,12 +471,12 @@ async fn bind(
     connection: &mut Connection,
     name: &str,
     password: &Zeroizing<String>,
-) -> Result<Result<Option<Notice>, Refusal>, Error> {
+) -> Result<Result<Option<ExpiryWarning>, BindRejection>, LdapError> {
     let outcome = connection.bind(name, password).await?;
-    match state::judge(&outcome) {
-        Standing::Good(notice) => Ok(Ok(notice)),
-        Standing::Refused(refusal) => Ok(Err(refusal)),
-        Standing::Unclear => Err(connection.refused(&outcome, "a login")),
+    match state::classify_bind(&outcome) {
+        BindStatus::Accepted(notice) => Ok(Ok(notice)),
+        BindStatus::Refused(refusal) => Ok(Err(refusal)),
+        BindStatus::Unknown => Err(connection.refusal_error(&outcome, "a login")),
     }
 }
 
@@ -480,12 +485,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_must_have_the_name_that_was_looked_for() {
-        let place = |filter| SearchBase {
+    fn entry_must_match_the_username() {
+        let user_search = |filter| UserSearch {
             bases: vec![],
             scope: Scope::Subtree,
             filter: Template::parse(filter).unwrap(),
-            is_alike: str::eq_ignore_ascii_case,
+            names_match: str::eq_ignore_ascii_case,
         };
         let names = [("uid", "Ada"), ("mail", "ada@example.edu")];
         let attribute = |(name, value): (&str, &str)| (name.to_owned(), vec![value.into()]);
@@ -493,7 +498,7 @@ mod tests {
             dn: String::new(),
             attributes: names.map(attribute).into(),
         };
-        for (filter, user, may_be) in [
+        for (filter, user, may_match) in [
             ("(&(objectClass=person)(uid={user}))", "ada", true),
             ("uid={user}", "eva", false),
             ("(|(uid={user})(mail={user}))", "ADA@example.edu", true),
@@ -503,15 +508,15 @@ mod tests {
             ("(employeeNumber={user})", "7", true),
         ] {
             assert_eq!(
-                place(filter).may_be(&entry, user),
-                may_be,
+                user_search(filter).may_match(&entry, user),
+                may_match,
                 "{filter} {user}"
             );
         }
     }
 
     #[test]
-    fn who_has_signed_in_is_the_entry_or_another() {
+    fn authz_id_identifies_the_bound_entry() {
         let entry = Entry {
             dn: "CN=Ada,OU=People,DC=example".to_owned(),
             attributes: vec![("sAMAccountName".to_owned(), vec![b"Ada".to_vec()])],
@@ -523,32 +528,32 @@ mod tests {
             ("u:EXAMPLE\\eva", false),
             ("", false),
         ] {
-            let bound = Bound::Name(bound.to_owned());
-            assert_eq!(is_entry(&bound, &entry), is_ada, "{bound:?}");
+            let bound = BoundIdentity::AuthzId(bound.to_owned());
+            assert_eq!(is_bound_as(&bound, &entry), is_ada, "{bound:?}");
         }
     }
     #[test]
-    fn samba_tells_who_has_signed_in_by_numbers() {
+    fn sids_identify_the_bound_entry_on_samba() {
         // S-1-5-21-…-1103 is a person, S-1-5-21-…-513 the group of all users.
-        let number = |last: [u8; 2]| {
+        let sid = |last: [u8; 2]| {
             let domain =
                 b"\x01\x05\0\0\0\0\0\x05\x15\0\0\0\x27\xf2\x22\xe4\x4a\xaf\x8a\xc2\xfb\x14\x63\xf0";
             [&domain[..], &last, &[0, 0]].concat()
         };
-        let (ada, eva, everybody) = (number([0x4f, 4]), number([0x50, 4]), number([1, 2]));
-        let bound = Bound::Numbers(vec![ada.clone(), everybody.clone()]);
-        let person = ("userAccountControl".to_owned(), vec![b"512".to_vec()]);
-        for (own, state, is_ada) in [
-            (ada.clone(), Some(person.clone()), true),
-            (eva, Some(person), false),
-            (everybody, None, false),
+        let (ada, eva, domain_users) = (sid([0x4f, 4]), sid([0x50, 4]), sid([1, 2]));
+        let bound = BoundIdentity::Sids(vec![ada.clone(), domain_users.clone()]);
+        let ldap_user = ("userAccountControl".to_owned(), vec![b"512".to_vec()]);
+        for (object_sid, state, is_ada) in [
+            (ada.clone(), Some(ldap_user.clone()), true),
+            (eva, Some(ldap_user), false),
+            (domain_users, None, false),
         ] {
-            let number = ("objectSid".to_owned(), vec![own]);
+            let sid = ("objectSid".to_owned(), vec![object_sid]);
             let entry = Entry {
                 dn: "CN=Ada,DC=example".to_owned(),
-                attributes: [number].into_iter().chain(state).collect(),
+                attributes: [sid].into_iter().chain(state).collect(),
             };
-            assert_eq!(is_entry(&bound, &entry), is_ada, "{entry:?}");
+            assert_eq!(is_bound_as(&bound, &entry), is_ada, "{entry:?}");
         }
     }
 }

@@ -1,103 +1,103 @@
 //! Why a directory could not be asked, in one line for the operator, without names and passwords.
 
-use crate::connection::is_trouble;
+use crate::connection::is_server_unavailable;
 use castor_ldap_syntax::Server;
 
 /// A problem between Castor and a server. None of these is an answer about a person.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum Error {
+pub enum LdapError {
     /// No connection.
     #[error(
-        "{server}: cannot connect: {why}; check that the server runs and that its port is open"
+        "{server}: cannot connect: {cause}; check that the server runs and that its port is open"
     )]
     Connect {
         /// Host and port.
         server: String,
         /// The system's error.
-        why: String,
+        cause: String,
     },
     /// No encryption, or the certificate is not the expected one.
     #[error(
-        "{server}: TLS: {why}; check that this port uses TLS, that the certificate is valid for \
+        "{server}: TLS: {cause}; check that this port uses TLS, that the certificate is valid for \
          this host, and that ca_file contains the CA that issued it"
     )]
     Tls {
         /// Host and port.
         server: String,
         /// The library's error.
-        why: String,
+        cause: String,
     },
     /// It took too long.
-    #[error("{server}: no answer to {to} in time")]
-    Slow {
+    #[error("{server}: no answer to {operation} in time")]
+    OperationTimeout {
         /// Host and port.
         server: String,
         /// The request.
-        to: &'static str,
+        operation: &'static str,
     },
     /// The connection ended.
     #[error(
-        "{server}: the server closed the connection{says}; if it does so every time, check that \
+        "{server}: the server closed the connection{diagnostic}; if it does so every time, check that \
          the port matches ldap:// or ldaps://"
     )]
     Closed {
         /// Host and port.
         server: String,
         /// The server's last message, after a colon; or empty.
-        says: String,
+        diagnostic: String,
     },
     /// The answer is not LDAP, or is too large.
-    #[error("{server}: {what}")]
-    Answer {
+    #[error("{server}: {reason}")]
+    InvalidResponse {
         /// Host and port.
         server: String,
         /// What is wrong with it.
-        what: &'static str,
+        reason: &'static str,
     },
     /// The server refuses an operation of Castor's own.
-    #[error("{server}: refuses {what} with code {code}{says}{remedy}")]
+    #[error("{server}: refuses {operation} with code {code}{diagnostic}{remedy}")]
     Refused {
         /// Host and port.
         server: String,
         /// The request.
-        what: &'static str,
+        operation: &'static str,
         /// RFC 4511, appendix A.
         code: u32,
         /// The server's message, after a colon; or empty.
-        says: String,
+        diagnostic: String,
         /// What to do, after a semicolon; or empty.
         remedy: &'static str,
     },
     /// All steps of one request together took too long.
     #[error("the directory takes too long to answer; find out why, or raise answer_time")]
-    Late,
+    RequestTimeout,
     /// Every connection is in use.
     #[error("all {0} connections are in use")]
-    Crowded(&'static str),
+    PoolExhausted(&'static str),
 }
 
-impl Error {
-    pub(crate) fn slow(server: &Server, to: &'static str) -> Self {
-        Self::Slow {
+impl LdapError {
+    pub(crate) fn operation_timeout(server: &Server, operation: &'static str) -> Self {
+        Self::OperationTimeout {
             server: server.to_string(),
-            to,
+            operation,
         }
     }
 
     /// The same error, with a reference to the configuration of groups.
-    pub(crate) fn of_groups(self) -> Self {
+    pub(crate) fn in_group_search(self) -> Self {
         match self {
             Self::Refused {
                 server,
                 code,
-                says,
+                diagnostic,
                 remedy,
                 ..
             } => Self::Refused {
                 server,
-                what: "a search for groups",
+                operation: "a search for groups",
                 code,
-                says,
+                diagnostic,
                 remedy,
             },
             other => other,
@@ -106,21 +106,21 @@ impl Error {
 
     /// Whether a search may succeed at once on another connection. A bind is never repeated, whatever the error: the
     /// server may have counted it.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
-            Self::Closed { .. } | Self::Slow { .. } => true,
-            Self::Refused { code, .. } => is_trouble(*code),
+            Self::Closed { .. } | Self::OperationTimeout { .. } => true,
+            Self::Refused { code, .. } => is_server_unavailable(*code),
             Self::Connect { .. }
             | Self::Tls { .. }
-            | Self::Answer { .. }
-            | Self::Late
-            | Self::Crowded(_) => false,
+            | Self::InvalidResponse { .. }
+            | Self::RequestTimeout
+            | Self::PoolExhausted(_) => false,
         }
     }
 }
 
 /// The server's message, for the end of a line.
-pub(crate) fn says(text: &str) -> String {
+pub(crate) fn format_diagnostic(text: &str) -> String {
     let text: String = text
         .chars()
         .filter(|letter| !letter.is_control())

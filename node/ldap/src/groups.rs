@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use crate::connection::Connection;
-use crate::error::Error;
-use crate::message::{Scope, Search};
+use crate::error::LdapError;
+use crate::message::{Scope, SearchRequest};
 use castor_ldap_syntax::dn::folded;
 use castor_ldap_syntax::filter::{Template, Values};
 
 /// Entries in one answer: Active Directory returns at most 1,000.
-const PAGE: u16 = 500;
+const PAGE_SIZE: u16 = 500;
 
 /// Where groups are, and what applications get.
 #[derive(Debug, Clone)]
-pub struct Groups {
+pub struct GroupSearch {
     /// The entry above them.
     pub base: String,
     /// The filter for groups that have `{dn}` or `{user}` as a member.
@@ -26,14 +26,14 @@ pub struct Groups {
     pub nested: u8,
 }
 
-impl Groups {
+impl GroupSearch {
     /// The names of all groups of a user. A search that exceeds the limits of the connection fails, because rules must see
     /// every group.
-    pub(crate) async fn of(
+    pub(crate) async fn find_groups(
         &self,
         connection: &mut Connection,
         values: Values<'_>,
-    ) -> Result<Vec<Vec<u8>>, Error> {
+    ) -> Result<Vec<Vec<u8>>, LdapError> {
         let attributes = [if self.attribute.is_empty() {
             "1.1"
         } else {
@@ -44,32 +44,32 @@ impl Groups {
         let mut names = Vec::new();
         let mut filter = self.filter.clone();
         for _ in 0..=self.nested {
-            let search = Search {
+            let search = SearchRequest {
                 base: &self.base,
                 scope: Scope::Subtree,
                 filter: &filter,
                 values,
                 attributes: &attributes,
-                page: Some((PAGE, &[])),
-                at_most: 0,
+                page: Some((PAGE_SIZE, &[])),
+                size_limit: 0,
             };
-            let mut fresh = Vec::new();
+            let mut new_group_dns = Vec::new();
             let found = connection.search(&search).await;
-            for group in found.map_err(Error::of_groups)? {
+            for group in found.map_err(LdapError::in_group_search)? {
                 if seen.insert(folded(&group.dn)) {
                     if self.attribute.is_empty() {
                         names.push(group.dn.clone().into_bytes());
                     } else {
                         names.extend(group.values(&self.attribute).iter().cloned());
                     }
-                    fresh.push(group.dn.into_bytes());
+                    new_group_dns.push(group.dn.into_bytes());
                 }
             }
-            if fresh.is_empty() {
+            if new_group_dns.is_empty() {
                 break;
             }
             // One search finds all groups of a level.
-            filter = Template::any_of(&self.member, fresh.into_iter());
+            filter = Template::any_of(&self.member, new_group_dns.into_iter());
         }
         names.sort();
         names.dedup();

@@ -21,10 +21,12 @@ mod servers;
 pub mod state;
 
 pub use castor_ldap_syntax::{Security, Server, dn, filter};
-pub use connection::Limits;
-pub use directory::{Directory, Lookup, Person, SearchBase, Settings, SignIn};
-pub use error::Error;
-pub use groups::Groups;
+pub use connection::ConnectionLimits;
+pub use directory::{
+    AuthenticationResult, Directory, DirectorySettings, LdapUser, UserLookup, UserSearch,
+};
+pub use error::LdapError;
+pub use groups::GroupSearch;
 pub use message::{Entry, Scope};
-pub use password::{NewPassword, Weakness};
-pub use pool::{Account, PoolSettings, PoolStatus};
+pub use password::{PasswordChangeResult, PasswordViolation};
+pub use pool::{PoolSettings, PoolStatus, SearchAccount};

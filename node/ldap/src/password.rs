@@ -8,27 +8,27 @@
 use zeroize::Zeroizing;
 
 use crate::connection::Connection;
-use crate::directory::{Directory, Lookup, is_entry};
-use crate::error::{Error, says};
-use crate::message::{Entry, Outcome};
-use crate::state::{self, Problem, Standing};
+use crate::directory::{Directory, UserLookup, is_bound_as};
+use crate::error::{LdapError, format_diagnostic};
+use crate::message::{Entry, LdapResult};
+use crate::state::{self, BindStatus, RejectionReason};
 
 /// The result of a password change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NewPassword {
+pub enum PasswordChangeResult {
     /// The new password is in force.
-    Taken,
+    Changed,
     /// The old one is wrong, or the account is locked or disabled.
-    Refused,
+    InvalidCredentials,
     /// The new password violates the directory's rules.
-    NotGood(Weakness),
+    PolicyViolation(PasswordViolation),
     /// This directory does not let people change passwords here; the text is for the log.
-    NotHere(String),
+    NotPermitted(String),
 }
 
 /// Why a new password is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Weakness {
+pub enum PasswordViolation {
     /// It has too few characters.
     TooShort,
     /// It has too many characters.
@@ -42,11 +42,11 @@ pub enum Weakness {
 }
 
 /// Who changes the password.
-enum Hand {
+enum ChangeActor {
     /// Its owner, who has signed in on this connection.
-    Own,
+    User,
     /// The account that searches.
-    Account,
+    SearchAccount,
 }
 
 impl Directory {
@@ -54,143 +54,158 @@ impl Directory {
     /// changed.
     ///
     /// # Errors
-    /// The directory does not answer, or does not check the password. After [`Error::Slow`], [`Error::Late`] or
-    /// [`Error::Closed`] the new password may nevertheless be in force.
+    /// The directory does not answer, or does not check the password. After [`LdapError::OperationTimeout`], [`LdapError::RequestTimeout`] or
+    /// [`LdapError::Closed`] the new password may nevertheless be in force.
     pub async fn change_password(
         &self,
         user: &str,
         old: &Zeroizing<String>,
         new: &Zeroizing<String>,
-    ) -> Result<NewPassword, Error> {
+    ) -> Result<PasswordChangeResult, LdapError> {
         if new.is_empty() {
-            return Ok(NewPassword::NotGood(Weakness::TooShort));
+            return Ok(PasswordChangeResult::PolicyViolation(
+                PasswordViolation::TooShort,
+            ));
         }
         // Some servers ignore everything after a zero byte.
         if new.contains('\0') {
-            return Ok(NewPassword::NotGood(Weakness::TooSimple));
+            return Ok(PasswordChangeResult::PolicyViolation(
+                PasswordViolation::TooSimple,
+            ));
         }
-        self.in_time(async {
-            if self.may_search() {
-                self.change_as_found(user, old, new).await
+        self.with_timeout(async {
+            if self.can_search() {
+                self.search_then_change(user, old, new).await
             } else {
-                self.change_directly(user, old, new).await
+                self.bind_then_change(user, old, new).await
             }
         })
         .await
     }
 
-    async fn change_as_found(
+    async fn search_then_change(
         &self,
         user: &str,
         old: &Zeroizing<String>,
         new: &Zeroizing<String>,
-    ) -> Result<NewPassword, Error> {
-        let Lookup::Found(person) = self.find(user).await? else {
-            return Ok(NewPassword::Refused);
+    ) -> Result<PasswordChangeResult, LdapError> {
+        let UserLookup::Found(ldap_user) = self.find(user).await? else {
+            return Ok(PasswordChangeResult::InvalidCredentials);
         };
-        let entry = &person.entry;
-        let mut own = self.binds().get().await?;
-        match prove(&mut own, &entry.dn, old).await? {
-            Some(Hand::Own) => change(&mut own, Some(entry), old, new).await,
-            Some(Hand::Account) => {
-                drop(own);
-                let mut account = self.searches().get().await?;
-                Ok(match change(&mut account, Some(entry), old, new).await? {
-                    // Some directories only answer that they are unwilling.
-                    NewPassword::NotHere(says) if !says.contains("bind_dn") => {
-                        NewPassword::NotHere(format!(
-                            "{says}; grant bind_dn permission to change expired passwords"
-                        ))
-                    }
-                    changed => changed,
-                })
+        let entry = &ldap_user.entry;
+        let mut user_connection = self.bind_pool().get().await?;
+        match verify_old_password(&mut user_connection, &entry.dn, old).await? {
+            Some(ChangeActor::User) => {
+                write_password(&mut user_connection, Some(entry), old, new).await
             }
-            None => Ok(NewPassword::Refused),
+            Some(ChangeActor::SearchAccount) => {
+                drop(user_connection);
+                let mut search_connection = self.search_pool().get().await?;
+                Ok(
+                    match write_password(&mut search_connection, Some(entry), old, new).await? {
+                        // Some directories only answer that they are unwilling.
+                        PasswordChangeResult::NotPermitted(diagnostic)
+                            if !diagnostic.contains("bind_dn") =>
+                        {
+                            PasswordChangeResult::NotPermitted(format!(
+                                "{diagnostic}; grant bind_dn permission to change expired passwords"
+                            ))
+                        }
+                        changed => changed,
+                    },
+                )
+            }
+            None => Ok(PasswordChangeResult::InvalidCredentials),
         }
     }
 
     /// The same for directories in which people can be searched for only with their own rights.
-    async fn change_directly(
+    async fn bind_then_change(
         &self,
         user: &str,
         old: &Zeroizing<String>,
         new: &Zeroizing<String>,
-    ) -> Result<NewPassword, Error> {
-        let Some(name) = self.direct_name(user) else {
-            return Ok(NewPassword::Refused);
+    ) -> Result<PasswordChangeResult, LdapError> {
+        let Some(name) = self.direct_bind_name(user) else {
+            return Ok(PasswordChangeResult::InvalidCredentials);
         };
-        let mut own = self.binds().get().await?;
-        match prove(&mut own, &name, old).await? {
-            Some(Hand::Own) => {}
-            Some(Hand::Account) => {
-                let says = "changing an expired password requires bind_dn";
-                return Ok(NewPassword::NotHere(says.to_owned()));
+        let mut user_connection = self.bind_pool().get().await?;
+        match verify_old_password(&mut user_connection, &name, old).await? {
+            Some(ChangeActor::User) => {}
+            Some(ChangeActor::SearchAccount) => {
+                let diagnostic = "changing an expired password requires bind_dn";
+                return Ok(PasswordChangeResult::NotPermitted(diagnostic.to_owned()));
             }
-            None => return Ok(NewPassword::Refused),
+            None => return Ok(PasswordChangeResult::InvalidCredentials),
         }
-        match self.find_on(&mut own, user).await {
-            Ok(Lookup::Found(person)) => {
+        match self.find_on(&mut user_connection, user).await {
+            Ok(UserLookup::Found(ldap_user)) => {
                 // Another person may have the same old password.
-                let bound = own.who_am_i().await?;
-                if !is_entry(&bound, &person.entry) {
-                    return Ok(NewPassword::Refused);
+                let bound = user_connection.who_am_i().await?;
+                if !is_bound_as(&bound, &ldap_user.entry) {
+                    return Ok(PasswordChangeResult::InvalidCredentials);
                 }
-                change(&mut own, Some(&person.entry), old, new).await
+                write_password(&mut user_connection, Some(&ldap_user.entry), old, new).await
             }
             // A person who must change the password may do nothing else before. Active Directory does not even let
             // them sign in.
-            Err(Error::Refused { code: 50 | 53, .. }) => change(&mut own, None, old, new).await,
-            Ok(Lookup::Nobody | Lookup::Several) => Ok(NewPassword::Refused),
+            Err(LdapError::Refused { code: 50 | 53, .. }) => {
+                write_password(&mut user_connection, None, old, new).await
+            }
+            Ok(UserLookup::NotFound | UserLookup::Ambiguous) => {
+                Ok(PasswordChangeResult::InvalidCredentials)
+            }
             Err(error) => Err(error),
         }
     }
 }
 
 /// Checks the old password with one bind, and finds out who can then change it.
-async fn prove(
+async fn verify_old_password(
     connection: &mut Connection,
     name: &str,
     old: &Zeroizing<String>,
-) -> Result<Option<Hand>, Error> {
+) -> Result<Option<ChangeActor>, LdapError> {
     let outcome = connection.bind(name, old).await?;
-    match state::judge(&outcome) {
-        Standing::Good(_) => Ok(Some(Hand::Own)),
-        Standing::Refused(refusal) => {
-            let is_over = matches!(
-                refusal.problem,
-                Problem::PasswordExpired | Problem::MustChange
+    match state::classify_bind(&outcome) {
+        BindStatus::Accepted(_) => Ok(Some(ChangeActor::User)),
+        BindStatus::Refused(refusal) => {
+            let must_change = matches!(
+                refusal.reason,
+                RejectionReason::PasswordExpired | RejectionReason::MustChange
             );
             Ok(
-                (refusal.is_proven && is_over).then_some(match outcome.code {
-                    0 => Hand::Own,
-                    _ => Hand::Account,
+                (refusal.is_password_verified && must_change).then_some(match outcome.code {
+                    0 => ChangeActor::User,
+                    _ => ChangeActor::SearchAccount,
                 }),
             )
         }
-        Standing::Unclear => Err(connection.refused(&outcome, "a login")),
+        BindStatus::Unknown => Err(connection.refusal_error(&outcome, "a login")),
     }
 }
 
 /// Changes the password of an entry, or of the account of this connection when the entry is
 /// unknown.
-async fn change(
+async fn write_password(
     connection: &mut Connection,
     entry: Option<&Entry>,
     old: &Zeroizing<String>,
     new: &Zeroizing<String>,
-) -> Result<NewPassword, Error> {
+) -> Result<PasswordChangeResult, LdapError> {
     let outcome = match entry {
         Some(entry) if is_active_directory(entry) => {
-            let (old, new) = (quoted(old), quoted(new));
-            let changed = connection.exchange(&entry.dn, "unicodePwd", &old, &new);
+            let (old, new) = (encode_unicode_pwd(old), encode_unicode_pwd(new));
+            let changed = connection.replace_value(&entry.dn, "unicodePwd", &old, &new);
             changed.await?
         }
         entry => {
             let dn = entry.map(|entry| entry.dn.as_str());
-            connection.new_password(dn, old, new).await?
+            connection.modify_password(dn, old, new).await?
         }
     };
-    judge(&outcome).ok_or_else(|| connection.refused(&outcome, "the password change"))
+    classify_change(&outcome)
+        .ok_or_else(|| connection.refusal_error(&outcome, "the password change"))
 }
 
 /// Active Directory takes a new password only in an attribute of its own.
@@ -201,65 +216,67 @@ fn is_active_directory(entry: &Entry) -> bool {
 }
 
 /// A password in Active Directory's format: in quotes, as UTF-16.
-fn quoted(password: &str) -> Zeroizing<Vec<u8>> {
+fn encode_unicode_pwd(password: &str) -> Zeroizing<Vec<u8>> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(2 * password.len() + 4));
-    let letters = std::iter::once(u16::from(b'"'))
+    let code_units = std::iter::once(u16::from(b'"'))
         .chain(password.encode_utf16())
         .chain([u16::from(b'"')]);
-    for letter in letters {
-        bytes.extend_from_slice(&letter.to_le_bytes());
+    for unit in code_units {
+        bytes.extend_from_slice(&unit.to_le_bytes());
     }
     bytes
 }
 
 /// Parts of the messages with which directories explain why they refuse a password.
-const WEAKNESSES: [(&str, Weakness); 8] = [
-    ("too short", Weakness::TooShort),
-    ("too long", Weakness::TooLong),
-    ("already used", Weakness::UsedBefore),
-    ("history", Weakness::UsedBefore),
-    ("reuse", Weakness::UsedBefore),
-    ("too young", Weakness::TooYoung),
-    ("too soon", Weakness::TooYoung),
-    ("minimum age", Weakness::TooYoung),
+const VIOLATION_MESSAGES: [(&str, PasswordViolation); 8] = [
+    ("too short", PasswordViolation::TooShort),
+    ("too long", PasswordViolation::TooLong),
+    ("already used", PasswordViolation::UsedBefore),
+    ("history", PasswordViolation::UsedBefore),
+    ("reuse", PasswordViolation::UsedBefore),
+    ("too young", PasswordViolation::TooYoung),
+    ("too soon", PasswordViolation::TooYoung),
+    ("minimum age", PasswordViolation::TooYoung),
 ];
 
 /// What to do when a right is missing.
-const RIGHTS: &str =
+const ACCESS_REMEDY: &str =
     "; allow users to change their own password, and bind_dn to change expired ones";
 
 /// The result of a password change; `None` when the server did not check the password.
-fn judge(outcome: &Outcome) -> Option<NewPassword> {
-    let text = outcome.says.to_lowercase();
-    let weakness = || {
-        let found = WEAKNESSES.iter().find(|(mark, _)| text.contains(mark));
-        found.map_or(Weakness::TooSimple, |(_, weakness)| *weakness)
+fn classify_change(outcome: &LdapResult) -> Option<PasswordChangeResult> {
+    let text = outcome.diagnostic.to_lowercase();
+    let violation = || {
+        let found = VIOLATION_MESSAGES
+            .iter()
+            .find(|(fragment, _)| text.contains(fragment));
+        found.map_or(PasswordViolation::TooSimple, |(_, violation)| *violation)
     };
-    let not_here = |remedy: &str| {
-        let text = says(&outcome.says);
-        NewPassword::NotHere(format!("code {}{text}{remedy}", outcome.code))
+    let not_permitted = |remedy: &str| {
+        let text = format_diagnostic(&outcome.diagnostic);
+        PasswordChangeResult::NotPermitted(format!("code {}{text}{remedy}", outcome.code))
     };
     // Active Directory's message begins with a Windows error number: the old password is wrong, the account is locked, a
     // rule is violated, or a right is missing. For the last one Samba sends no number.
     match text.split(':').next() {
-        Some("00000056" | "00000775") => return Some(NewPassword::Refused),
-        Some("0000052d") => return Some(NewPassword::NotGood(weakness())),
-        Some("00000005" | "error in module acl") => return Some(not_here(RIGHTS)),
+        Some("00000056" | "00000775") => return Some(PasswordChangeResult::InvalidCredentials),
+        Some("0000052d") => return Some(PasswordChangeResult::PolicyViolation(violation())),
+        Some("00000005" | "error in module acl") => return Some(not_permitted(ACCESS_REMEDY)),
         _ => {}
     }
     Some(match (outcome.code, state::policy_error(outcome)) {
-        (0, _) => NewPassword::Taken,
-        (_, Some(1)) | (49, _) => NewPassword::Refused,
-        (_, Some(5)) => NewPassword::NotGood(Weakness::TooSimple),
-        (_, Some(6)) => NewPassword::NotGood(Weakness::TooShort),
-        (_, Some(7)) => NewPassword::NotGood(Weakness::TooYoung),
-        (_, Some(8)) => NewPassword::NotGood(Weakness::UsedBefore),
-        (_, Some(9)) => NewPassword::NotGood(Weakness::TooLong),
-        (19, _) => NewPassword::NotGood(weakness()),
-        (8 | 13, _) => not_here("; use ldaps:// or start_tls = true"),
-        (_, Some(3)) | (50, _) => not_here(RIGHTS),
-        (10, _) => not_here("; this server is read-only: add a writable one to urls"),
-        (2 | 53, _) => not_here(""),
+        (0, _) => PasswordChangeResult::Changed,
+        (_, Some(1)) | (49, _) => PasswordChangeResult::InvalidCredentials,
+        (_, Some(5)) => PasswordChangeResult::PolicyViolation(PasswordViolation::TooSimple),
+        (_, Some(6)) => PasswordChangeResult::PolicyViolation(PasswordViolation::TooShort),
+        (_, Some(7)) => PasswordChangeResult::PolicyViolation(PasswordViolation::TooYoung),
+        (_, Some(8)) => PasswordChangeResult::PolicyViolation(PasswordViolation::UsedBefore),
+        (_, Some(9)) => PasswordChangeResult::PolicyViolation(PasswordViolation::TooLong),
+        (19, _) => PasswordChangeResult::PolicyViolation(violation()),
+        (8 | 13, _) => not_permitted("; use ldaps:// or start_tls = true"),
+        (_, Some(3)) | (50, _) => not_permitted(ACCESS_REMEDY),
+        (10, _) => not_permitted("; this server is read-only: add a writable one to urls"),
+        (2 | 53, _) => not_permitted(""),
         _ => return None,
     })
 }
@@ -267,109 +284,127 @@ fn judge(outcome: &Outcome) -> Option<NewPassword> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::POLICY;
+    use crate::message::PASSWORD_POLICY_OID;
 
-    fn judged(code: u32, says: &str, policy: &[u8]) -> Option<NewPassword> {
-        judge(&Outcome {
+    fn classify(code: u32, diagnostic: &str, policy: &[u8]) -> Option<PasswordChangeResult> {
+        classify_change(&LdapResult {
             code,
-            says: says.to_owned(),
-            controls: vec![(POLICY.to_owned(), policy.to_vec())],
-            ..Outcome::default()
+            diagnostic: diagnostic.to_owned(),
+            controls: vec![(PASSWORD_POLICY_OID.to_owned(), policy.to_vec())],
+            ..LdapResult::default()
         })
     }
 
     #[test]
-    fn active_directory_says_why_a_password_is_not_good() {
+    fn active_directory_diagnostics_map_to_violations() {
         let rule = "0000052D: Constraint violation - check_password_restrictions: the password";
-        let not_good = NewPassword::NotGood;
-        for (says, expected) in [
+        let rejected_for = PasswordChangeResult::PolicyViolation;
+        for (diagnostic, expected) in [
             (
                 "00000056: Constraint violation - check_password_restrictions: The old password specified doesn't match!",
-                NewPassword::Refused,
+                PasswordChangeResult::InvalidCredentials,
             ),
             (
                 "00000775: Password change not permitted, account locked out! at ../../source4/dsdb/samdb/ldb_modules/password_hash.c:3929:setup_io",
-                NewPassword::Refused,
+                PasswordChangeResult::InvalidCredentials,
             ),
             (
                 &format!("{rule} is too short. It should be equal or longer than 7 characters!"),
-                not_good(Weakness::TooShort),
+                rejected_for(PasswordViolation::TooShort),
             ),
             (
                 &format!("{rule} does not meet the complexity criteria!"),
-                not_good(Weakness::TooSimple),
+                rejected_for(PasswordViolation::TooSimple),
             ),
             (
                 &format!("{rule} was already used (in history)!"),
-                not_good(Weakness::UsedBefore),
+                rejected_for(PasswordViolation::UsedBefore),
             ),
             (
                 &format!("{rule} was already used (previous password)!"),
-                not_good(Weakness::UsedBefore),
+                rejected_for(PasswordViolation::UsedBefore),
             ),
             (
                 "0000052D: Constraint violation - check_password_restrictions: password is too young to change!",
-                not_good(Weakness::TooYoung),
+                rejected_for(PasswordViolation::TooYoung),
             ),
         ] {
-            assert_eq!(judged(19, says, &[]), Some(expected), "{says}");
+            assert_eq!(
+                classify(19, diagnostic, &[]),
+                Some(expected),
+                "{diagnostic}"
+            );
         }
     }
 
     #[test]
-    fn other_directories_say_it_by_the_password_policy() {
+    fn policy_controls_and_diagnostics_map_to_violations() {
         // 389 Directory Server writes every length with four bytes, OpenLDAP with one.
         let long = |error| {
-            judged(
+            classify(
                 19,
                 "Failed to update password",
                 &[0x30, 0x84, 0, 0, 0, 3, 0x81, 1, error],
             )
         };
         let short = |error| {
-            judged(
+            classify(
                 19,
                 "Password fails quality checking policy",
                 &[0x30, 3, 0x81, 1, error],
             )
         };
-        for (error, weakness) in [
-            (5, Weakness::TooSimple),
-            (6, Weakness::TooShort),
-            (7, Weakness::TooYoung),
-            (8, Weakness::UsedBefore),
-            (9, Weakness::TooLong),
+        for (error, violation) in [
+            (5, PasswordViolation::TooSimple),
+            (6, PasswordViolation::TooShort),
+            (7, PasswordViolation::TooYoung),
+            (8, PasswordViolation::UsedBefore),
+            (9, PasswordViolation::TooLong),
         ] {
-            assert_eq!(long(error), Some(NewPassword::NotGood(weakness)));
-            assert_eq!(short(error), Some(NewPassword::NotGood(weakness)));
+            assert_eq!(
+                long(error),
+                Some(PasswordChangeResult::PolicyViolation(violation))
+            );
+            assert_eq!(
+                short(error),
+                Some(PasswordChangeResult::PolicyViolation(violation))
+            );
         }
-        let not_good = NewPassword::NotGood;
-        for (code, says, expected) in [
+        let rejected_for = PasswordChangeResult::PolicyViolation;
+        for (code, diagnostic, expected) in [
             (
                 19,
                 "invalid password syntax - password based off of user entry",
-                not_good(Weakness::TooSimple),
+                rejected_for(PasswordViolation::TooSimple),
             ),
             (
                 19,
                 "Too soon to change password",
-                not_good(Weakness::TooYoung),
+                rejected_for(PasswordViolation::TooYoung),
             ),
             (
                 19,
                 "Password reuse not permitted",
-                not_good(Weakness::UsedBefore),
+                rejected_for(PasswordViolation::UsedBefore),
             ),
-            (49, "Invalid oldPasswd value.\n", NewPassword::Refused),
+            (
+                49,
+                "Invalid oldPasswd value.\n",
+                PasswordChangeResult::InvalidCredentials,
+            ),
         ] {
-            assert_eq!(judged(code, says, &[]), Some(expected), "{says}");
+            assert_eq!(
+                classify(code, diagnostic, &[]),
+                Some(expected),
+                "{diagnostic}"
+            );
         }
     }
 
     #[test]
-    fn a_directory_that_does_not_let_people_do_it_says_so_to_the_log() {
+    fn forbidden_change_names_a_remedy() {
         let forbidden = [0x30, 0x84, 0, 0, 0, 3, 0x81, 1, 3];
-        for (code, says, policy, remedy) in [
+        for (code, diagnostic, policy, remedy) in [
             (
                 50,
                 "Insufficient access rights\n",
@@ -389,21 +424,22 @@ mod tests {
                 "unwilling to verify",
             ),
         ] {
-            let Some(NewPassword::NotHere(text)) = judged(code, says, policy) else {
-                panic!("{says}");
+            let Some(PasswordChangeResult::NotPermitted(text)) = classify(code, diagnostic, policy)
+            else {
+                panic!("{diagnostic}");
             };
             assert!(text.contains(remedy) && !text.contains('\n'), "{text}");
         }
-        for trouble in [1, 3, 51, 52, 80] {
-            assert_eq!(judged(trouble, "", &[]), None);
+        for code in [1, 3, 51, 52, 80] {
+            assert_eq!(classify(code, "", &[]), None);
         }
     }
 
     #[test]
-    fn active_directory_takes_a_password_in_quotes() {
-        assert_eq!(*quoted("aé€"), *b"\"\0a\0\xe9\0\xac\x20\"\0");
+    fn unicode_pwd_is_quoted_utf_16() {
+        assert_eq!(*encode_unicode_pwd("aé€"), *b"\"\0a\0\xe9\0\xac\x20\"\0");
         let long = "𝄞x".repeat(300);
-        let bytes = quoted(&long);
+        let bytes = encode_unicode_pwd(&long);
         assert!(bytes.len() <= 2 * long.len() + 4, "no copy is left behind");
     }
 }

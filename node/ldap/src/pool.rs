@@ -8,12 +8,12 @@ use deadpool::managed::{self, Metrics, PoolError, RecycleError, RecycleResult, T
 use zeroize::Zeroizing;
 
 use crate::connection::Connection;
-use crate::error::Error;
-use crate::servers::{Servers, now};
+use crate::error::LdapError;
+use crate::servers::{ServerSet, now};
 
 /// For this long, a refused password of the account that searches is not tried again, because the
 /// account could be locked.
-const REFUSED: Duration = Duration::from_secs(60);
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Limits of a pool.
 #[derive(Debug, Clone, Copy)]
@@ -21,21 +21,21 @@ pub struct PoolSettings {
     /// Most connections at the same time.
     pub size: usize,
     /// How long a request waits for a connection.
-    pub wait: Duration,
+    pub wait_timeout: Duration,
     /// A connection that was idle for this long is not used again.
-    pub idle: Duration,
+    pub idle_timeout: Duration,
     /// A connection of this age is not used again.
-    pub age: Duration,
+    pub max_lifetime: Duration,
 }
 
 impl Default for PoolSettings {
     fn default() -> Self {
         Self {
             size: 10,
-            wait: Duration::from_secs(2),
+            wait_timeout: Duration::from_secs(2),
             // Firewalls drop silent connections without notice.
-            idle: Duration::from_secs(60),
-            age: Duration::from_secs(60 * 60),
+            idle_timeout: Duration::from_secs(60),
+            max_lifetime: Duration::from_secs(60 * 60),
         }
     }
 }
@@ -57,68 +57,74 @@ pub struct PoolStatus {
 
 /// Makes connections: for searches, bound as the account for that; for passwords, not bound.
 #[derive(Debug)]
-pub(crate) struct Maker {
-    servers: Arc<Servers>,
-    account: Option<Account>,
+pub(crate) struct ConnectionManager {
+    servers: Arc<ServerSet>,
+    account: Option<SearchAccount>,
     settings: PoolSettings,
     failures: AtomicU64,
     /// When the account was refused, and the error.
-    refused: Mutex<Option<(Instant, Error)>>,
+    bind_failure: Mutex<Option<(Instant, LdapError)>>,
 }
 
 /// The account that searches.
 #[derive(Clone)]
-pub struct Account {
+pub struct SearchAccount {
     /// Its name.
     pub dn: String,
     /// Its password.
     pub password: Zeroizing<String>,
 }
 
-impl std::fmt::Debug for Account {
+impl std::fmt::Debug for SearchAccount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Account({})", self.dn)
     }
 }
 
-impl managed::Manager for Maker {
+impl managed::Manager for ConnectionManager {
     type Type = Connection;
-    type Error = Error;
+    type Error = LdapError;
 
-    async fn create(&self) -> Result<Connection, Error> {
-        let refused = || self.refused.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = refused().clone();
-        if let Some((since, error)) = before
-            && since.elapsed() < REFUSED
+    async fn create(&self) -> Result<Connection, LdapError> {
+        let bind_failure = || {
+            self.bind_failure
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let last_failure = bind_failure().clone();
+        if let Some((since, error)) = last_failure
+            && since.elapsed() < BIND_RETRY_DELAY
         {
             return Err(error);
         }
-        let made = self.servers.connect(self.account.as_ref()).await;
-        *refused() = match &made {
-            Err(error @ Error::Refused { code: 49, .. }) => Some((now(), error.clone())),
+        let result = self.servers.connect(self.account.as_ref()).await;
+        *bind_failure() = match &result {
+            Err(error @ LdapError::Refused { code: 49, .. }) => Some((now(), error.clone())),
             _ => None,
         };
-        if made.is_err() {
+        if result.is_err() {
             self.failures.fetch_add(1, Relaxed);
         }
-        made
+        result
     }
 
     async fn recycle(
         &self,
         connection: &mut Connection,
         metrics: &Metrics,
-    ) -> RecycleResult<Error> {
-        let is_old = metrics.age() > self.settings.age || metrics.last_used() > self.settings.idle;
+    ) -> RecycleResult<LdapError> {
+        let is_expired = metrics.age() > self.settings.max_lifetime
+            || metrics.last_used() > self.settings.idle_timeout;
         let server = Arc::clone(connection.server());
-        let is_worth = server.is_worth(metrics.created) && !self.servers.have_better(&server);
-        if is_old || !is_worth || !connection.is_fresh() {
+        let can_reuse_connection =
+            server.can_reuse_connection(metrics.created) && !self.servers.should_fail_over(&server);
+        if is_expired || !can_reuse_connection || !connection.is_reusable() {
             return Err(RecycleError::message("not to be used again"));
         }
         // A password must not be the first thing that a silent server gets: nobody could tell whether it has counted.
-        match server.is_sure() {
+        match server.has_recent_response() {
             true => Ok(()),
-            false => connection.ask().await.map_err(RecycleError::Backend),
+            false => connection.probe().await.map_err(RecycleError::Backend),
         }
     }
 }
@@ -126,7 +132,7 @@ impl managed::Manager for Maker {
 /// Connections for one purpose.
 #[derive(Debug, Clone)]
 pub(crate) struct Pool {
-    inner: managed::Pool<Maker>,
+    inner: managed::Pool<ConnectionManager>,
     purpose: &'static str,
     timeouts: Arc<AtomicU64>,
 }
@@ -134,27 +140,27 @@ pub(crate) struct Pool {
 impl Pool {
     pub(crate) fn new(
         purpose: &'static str,
-        servers: &Arc<Servers>,
-        account: Option<Account>,
+        servers: &Arc<ServerSet>,
+        account: Option<SearchAccount>,
         settings: PoolSettings,
     ) -> Self {
-        let maker = Maker {
+        let manager = ConnectionManager {
             servers: Arc::clone(servers),
             account,
             settings,
             failures: AtomicU64::default(),
-            refused: Mutex::default(),
+            bind_failure: Mutex::default(),
         };
-        let built = managed::Pool::builder(maker)
+        let pool = managed::Pool::builder(manager)
             .max_size(settings.size.max(1))
-            .wait_timeout(Some(settings.wait))
+            .wait_timeout(Some(settings.wait_timeout))
             .runtime(deadpool::Runtime::Tokio1)
             .build();
         #[expect(
             clippy::expect_used,
             reason = "a runtime is given, and nothing else can be missing"
         )]
-        let inner = built.expect("a pool with a runtime");
+        let inner = pool.expect("a pool with a runtime");
         Self {
             inner,
             purpose,
@@ -162,9 +168,9 @@ impl Pool {
         }
     }
 
-    pub(crate) async fn get(&self) -> Result<managed::Object<Maker>, Error> {
-        let maker = self.inner.manager();
-        maker.servers.look_after(maker.account.as_ref());
+    pub(crate) async fn get(&self) -> Result<managed::Object<ConnectionManager>, LdapError> {
+        let manager = self.inner.manager();
+        manager.servers.spawn_probes(manager.account.as_ref());
         self.inner.get().await.map_err(|error| match error {
             PoolError::Backend(error) => error,
             PoolError::Timeout(TimeoutType::Wait | TimeoutType::Create | TimeoutType::Recycle)
@@ -172,26 +178,26 @@ impl Pool {
             | PoolError::NoRuntimeSpecified
             | PoolError::PostCreateHook(_) => {
                 self.timeouts.fetch_add(1, Relaxed);
-                Error::Crowded(self.purpose)
+                LdapError::PoolExhausted(self.purpose)
             }
         })
     }
 
     /// How long ago the server refused the account that searches; `None` if it has not, or has taken it since.
-    pub(crate) fn refused_since(&self) -> Option<Duration> {
-        let refused = &self.inner.manager().refused;
-        let refused = refused.lock().unwrap_or_else(PoisonError::into_inner);
-        refused.as_ref().map(|(since, _)| since.elapsed())
+    pub(crate) fn time_since_bind_failure(&self) -> Option<Duration> {
+        let bind_failure = &self.inner.manager().bind_failure;
+        let bind_failure = bind_failure.lock().unwrap_or_else(PoisonError::into_inner);
+        bind_failure.as_ref().map(|(since, _)| since.elapsed())
     }
 
     /// Counts a search that has failed.
-    pub(crate) fn has_failed(&self) {
+    pub(crate) fn record_failure(&self) {
         self.inner.manager().failures.fetch_add(1, Relaxed);
     }
 
     /// Whether a server is not known to be away.
-    pub(crate) fn has_server(&self) -> bool {
-        self.inner.manager().servers.any_answers()
+    pub(crate) fn has_available_server(&self) -> bool {
+        self.inner.manager().servers.has_available_server()
     }
 
     pub(crate) fn status(&self) -> PoolStatus {

@@ -10,86 +10,90 @@ use std::time::{Duration, Instant};
 use rustls::ClientConfig;
 use tokio::time::timeout;
 
-use crate::connection::{Connection, Limits};
-use crate::error::Error;
-use crate::pool::Account;
+use crate::connection::{Connection, ConnectionLimits};
+use crate::error::LdapError;
+use crate::pool::SearchAccount;
 use castor_ldap_syntax::Server;
 
 /// How often a server that is away is asked whether it is back.
-const ASKED_EVERY: Duration = Duration::from_secs(10);
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// After this time without an answer to anybody, a server is asked something harmless before it gets a password or a
 /// search.
-const SURE: Duration = Duration::from_secs(1);
+const PROBE_AFTER_IDLE: Duration = Duration::from_secs(1);
 
 /// A server, and when it answered.
 #[derive(Debug)]
 pub(crate) struct ServerState {
     pub(crate) server: Server,
-    state: Mutex<State>,
+    health: Mutex<ServerHealth>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct ServerHealth {
     /// The last answer to anything.
-    heard: Option<Instant>,
+    last_response: Option<Instant>,
     /// When it was last tried in vain; `None` if it answers.
-    away: Option<Instant>,
+    last_failure: Option<Instant>,
     /// Connections from before this moment are not used any more.
-    given_up: Option<Instant>,
+    last_timeout: Option<Instant>,
 }
 
 impl ServerState {
     pub(crate) fn new(server: Server) -> Self {
         Self {
             server,
-            state: Mutex::default(),
+            health: Mutex::default(),
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn health(&self) -> MutexGuard<'_, ServerHealth> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes an answer.
-    pub(crate) fn heard(&self) {
-        let mut state = self.state();
-        state.heard = Some(now());
-        state.away = None;
+    pub(crate) fn record_response(&self) {
+        let mut health = self.health();
+        health.last_response = Some(now());
+        health.last_failure = None;
     }
 
     /// Notes that it cannot serve now, or cannot be reached.
-    pub(crate) fn cannot_serve(&self) {
-        self.state().away = Some(now());
+    pub(crate) fn record_failure(&self) {
+        self.health().last_failure = Some(now());
     }
 
     /// Notes that it left a question without an answer.
-    pub(crate) fn silent(&self) {
-        let mut state = self.state();
-        state.away = Some(now());
-        state.given_up = state.away;
+    pub(crate) fn record_timeout(&self) {
+        let mut health = self.health();
+        health.last_failure = Some(now());
+        health.last_timeout = health.last_failure;
     }
 
-    fn is_away(&self) -> bool {
-        self.state().away.is_some()
+    fn is_down(&self) -> bool {
+        self.health().last_failure.is_some()
     }
 
     /// Whether it has answered somebody a moment ago.
-    pub(crate) fn is_sure(&self) -> bool {
-        let heard = self.state().heard;
-        heard.is_some_and(|heard| heard.elapsed() < SURE)
+    pub(crate) fn has_recent_response(&self) -> bool {
+        let last_response = self.health().last_response;
+        last_response.is_some_and(|last_response| last_response.elapsed() < PROBE_AFTER_IDLE)
     }
 
     /// Whether a connection of this time can lead to an answer.
-    pub(crate) fn is_worth(&self, opened: Instant) -> bool {
-        self.state().given_up.is_none_or(|moment| opened > moment)
+    pub(crate) fn can_reuse_connection(&self, opened: Instant) -> bool {
+        self.health()
+            .last_timeout
+            .is_none_or(|timed_out_at| opened > timed_out_at)
     }
 
     /// Whether it is time to ask whether it is back. Says so once.
-    fn is_due(&self) -> bool {
-        let mut state = self.state();
-        let is_due = state.away.is_some_and(|at| at.elapsed() >= ASKED_EVERY);
+    fn claim_probe(&self) -> bool {
+        let mut health = self.health();
+        let is_due = health
+            .last_failure
+            .is_some_and(|at| at.elapsed() >= PROBE_INTERVAL);
         if is_due {
-            state.away = Some(now());
+            health.last_failure = Some(now());
         }
         is_due
     }
@@ -97,14 +101,14 @@ impl ServerState {
 
 /// All servers of a directory.
 #[derive(Debug)]
-pub(crate) struct Servers {
+pub(crate) struct ServerSet {
     all: Vec<Arc<ServerState>>,
     tls: Arc<ClientConfig>,
-    limits: Limits,
+    limits: ConnectionLimits,
 }
 
-impl Servers {
-    pub(crate) fn new(all: Vec<Server>, tls: Arc<ClientConfig>, limits: Limits) -> Self {
+impl ServerSet {
+    pub(crate) fn new(all: Vec<Server>, tls: Arc<ClientConfig>, limits: ConnectionLimits) -> Self {
         let all = all.into_iter();
         Self {
             all: all
@@ -116,81 +120,87 @@ impl Servers {
     }
 
     /// Connects to the first server that works: in their order, but those that are away last.
-    pub(crate) async fn connect(&self, account: Option<&Account>) -> Result<Connection, Error> {
+    pub(crate) async fn connect(
+        &self,
+        account: Option<&SearchAccount>,
+    ) -> Result<Connection, LdapError> {
         let mut order: Vec<&Arc<ServerState>> = self.all.iter().collect();
-        order.sort_by_key(|server| server.is_away());
-        let share = self.limits.answer / u32::try_from(order.len()).unwrap_or(1).max(1);
+        order.sort_by_key(|server| server.is_down());
+        let share = self.limits.operation_timeout / u32::try_from(order.len()).unwrap_or(1).max(1);
         let mut failure = None;
-        for (left, server) in (0..order.len()).rev().zip(order) {
+        for (remaining, server) in (0..order.len()).rev().zip(order) {
             let opened = self.open(server, account);
             // Each server but the last one leaves time for the others.
-            let opened = match left {
+            let opened = match remaining {
                 0 => opened.await,
-                _ => timeout(self.limits.connect + share, opened)
+                _ => timeout(self.limits.connect_timeout + share, opened)
                     .await
                     .unwrap_or_else(|_| {
-                        server.silent();
-                        Err(Error::slow(&server.server, "the root DSE query"))
+                        server.record_timeout();
+                        Err(LdapError::operation_timeout(
+                            &server.server,
+                            "the root DSE query",
+                        ))
                     }),
             };
             match opened {
                 Ok(connection) => return Ok(connection),
                 // The other servers have the same accounts, and would count one more wrong
                 // password.
-                Err(error @ Error::Refused { code: 49, .. }) => return Err(error),
+                Err(error @ LdapError::Refused { code: 49, .. }) => return Err(error),
                 Err(error) => {
-                    server.cannot_serve();
+                    server.record_failure();
                     // Log reference: logins/directory
                     tracing::warn!(%error, "a directory's server cannot be used");
                     failure.get_or_insert(error);
                 }
             }
         }
-        Err(failure.unwrap_or(Error::Crowded("possible")))
+        Err(failure.unwrap_or(LdapError::PoolExhausted("possible")))
     }
 
     async fn open(
         &self,
         server: &Arc<ServerState>,
-        account: Option<&Account>,
-    ) -> Result<Connection, Error> {
+        account: Option<&SearchAccount>,
+    ) -> Result<Connection, LdapError> {
         let mut connection = Connection::open(server, &self.tls, self.limits).await?;
         if let Some(account) = account {
-            let bound = connection.bind_as_service(&account.dn, &account.password);
+            let bound = connection.bind_search_account(&account.dn, &account.password);
             bound.await?;
         }
         Ok(connection)
     }
 
     /// Whether a server is away while another one answers.
-    pub(crate) fn have_better(&self, server: &ServerState) -> bool {
-        server.is_away() && self.any_answers()
+    pub(crate) fn should_fail_over(&self, server: &ServerState) -> bool {
+        server.is_down() && self.has_available_server()
     }
 
     /// Whether a server is not known to be away.
-    pub(crate) fn any_answers(&self) -> bool {
-        self.all.iter().any(|server| !server.is_away())
+    pub(crate) fn has_available_server(&self) -> bool {
+        self.all.iter().any(|server| !server.is_down())
     }
 
     /// Asks the servers that are away whether they are back, without waiting for them.
-    pub(crate) fn look_after(self: &Arc<Self>, account: Option<&Account>) {
+    pub(crate) fn spawn_probes(self: &Arc<Self>, account: Option<&SearchAccount>) {
         // An only server is tried by everybody who needs it.
         let others = self.all.iter().filter(|_| self.all.len() > 1);
-        for server in others.filter(|server| server.is_due()) {
+        for server in others.filter(|server| server.claim_probe()) {
             let (servers, server) = (Arc::clone(self), Arc::clone(server));
             let account = account.cloned();
             tokio::spawn(async move {
-                let asked = async {
+                let probe = async {
                     let mut connection = servers.open(&server, account.as_ref()).await?;
-                    connection.ask().await
+                    connection.probe().await
                 };
-                match asked.await {
+                match probe.await {
                     Ok(()) => {
                         tracing::info!(server = %server.server, "an LDAP server is available again");
                     }
                     // Whoever needs it next is told what is wrong. Until then its account must not be tried again.
-                    Err(Error::Refused { code: 49, .. }) => server.heard(),
-                    Err(_) => server.cannot_serve(),
+                    Err(LdapError::Refused { code: 49, .. }) => server.record_response(),
+                    Err(_) => server.record_failure(),
                 }
             });
         }
@@ -216,7 +226,7 @@ mod tests {
     use castor_ldap_syntax::Security;
 
     #[tokio::test]
-    async fn a_server_that_answers_again_is_the_first_again() {
+    async fn probe_restores_a_recovered_server() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = |port| Server {
             host: "127.0.0.1".to_owned(),
@@ -229,23 +239,27 @@ mod tests {
             .unwrap()
             .with_root_certificates(RootCertStore::empty())
             .with_no_client_auth();
-        let servers = Arc::new(Servers::new(all, Arc::new(tls), Limits::default()));
+        let servers = Arc::new(ServerSet::new(
+            all,
+            Arc::new(tls),
+            ConnectionLimits::default(),
+        ));
         let first = &servers.all[0];
-        first.silent();
-        assert!(servers.have_better(first));
-        servers.look_after(None);
-        assert!(first.is_away(), "it is not asked all the time");
+        first.record_timeout();
+        assert!(servers.should_fail_over(first));
+        servers.spawn_probes(None);
+        assert!(first.is_down(), "it is not asked all the time");
 
-        first.state().away = now().checked_sub(ASKED_EVERY);
-        servers.look_after(None);
+        first.health().last_failure = now().checked_sub(PROBE_INTERVAL);
+        servers.spawn_probes(None);
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut request = [0; 256];
         assert!(stream.read(&mut request).await.unwrap() > 0);
-        assert!(first.is_away(), "it has only taken a connection");
+        assert!(first.is_down(), "it has only taken a connection");
         let end = [0x30, 12, 2, 1, 1, 0x65, 7, 10, 1, 0, 4, 0, 4, 0];
         stream.write_all(&end).await.unwrap();
         let back = async {
-            while first.is_away() {
+            while first.is_down() {
                 tokio::task::yield_now().await;
             }
         };

@@ -2,15 +2,15 @@
 //!
 //! OpenLDAP and 389 Directory Server say it in controls, Active Directory with a number in its message, eDirectory,
 //! FreeIPA, OpenDJ and others in words. Each form has marks of its own, so that they cannot be confused.
-//! [`Refusal::is_proven`] tells whether the password was right: only then may a person see the state, and a lock never
+//! [`BindRejection::is_password_verified`] tells whether the password was right: only then may a person see the state, and a lock never
 //! proves it.
 
-use crate::message::{Entry, Outcome, POLICY};
+use crate::message::{Entry, LdapResult, PASSWORD_POLICY_OID};
 use castor_ldap_syntax::ber::{Reader, SEQUENCE, integer};
 
 /// Why a person cannot sign in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Problem {
+pub enum RejectionReason {
     /// The password is wrong, or no person has the name.
     WrongPassword,
     /// The password has expired.
@@ -18,7 +18,7 @@ pub enum Problem {
     /// The password must be changed before anything else.
     MustChange,
     /// The account has ended.
-    AccountEnded,
+    AccountExpired,
     /// The account is disabled.
     Disabled,
     /// Too many wrong passwords.
@@ -26,7 +26,7 @@ pub enum Problem {
     /// Not at this hour.
     OutsideHours,
     /// Not from this machine.
-    NotHere,
+    InvalidWorkstation,
     /// The entry has no password.
     NoPassword,
     /// The server does not let the account in, for a reason that has no word here.
@@ -35,66 +35,66 @@ pub enum Problem {
 
 /// A refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Refusal {
+pub struct BindRejection {
     /// The reason.
-    pub problem: Problem,
+    pub reason: RejectionReason,
     /// Whether the password was right.
-    pub is_proven: bool,
+    pub is_password_verified: bool,
 }
 
 /// A notice for a person who can sign in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Notice {
+pub enum ExpiryWarning {
     /// The password expires in this many seconds.
     ExpiresIn(u64),
     /// The password has expired, and can be used this many more times.
-    LastTimes(u64),
+    GraceLogins(u64),
 }
 
 /// The meaning of an answer to a bind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum BindStatus {
     /// The password is right.
-    Good(Option<Notice>),
+    Accepted(Option<ExpiryWarning>),
     /// The sign-in is refused.
-    Refused(Refusal),
+    Refused(BindRejection),
     /// The server did not check the password: the attempt does not count against the person.
-    Unclear,
+    Unknown,
 }
 
 /// The older controls of 389 Directory Server: the password has expired, or expires in this many
 /// seconds.
-const EXPIRED: &str = "2.16.840.1.113730.3.4.4";
-const EXPIRING: &str = "2.16.840.1.113730.3.4.5";
+const PASSWORD_EXPIRED_OID: &str = "2.16.840.1.113730.3.4.4";
+const PASSWORD_EXPIRING_OID: &str = "2.16.840.1.113730.3.4.5";
 
 /// The text before Active Directory's number.
-const MARK: &str = "AcceptSecurityContext error, data ";
+const AD_ERROR_PREFIX: &str = "AcceptSecurityContext error, data ";
 
 /// Messages with which 389 Directory Server and FreeIPA refuse before they check the password.
-const TEXTS: [(&str, Problem); 8] = [
-    ("inactivated", Problem::Disabled),
-    ("permanently locked", Problem::Locked),
-    ("too many failed", Problem::Locked),
-    ("retry limit", Problem::Locked),
-    ("principal) is expired", Problem::AccountEnded),
-    ("account is expired", Problem::AccountEnded),
-    ("account has expired", Problem::AccountEnded),
-    ("password is expired", Problem::PasswordExpired),
+const ACCOUNT_STATE_MESSAGES: [(&str, RejectionReason); 8] = [
+    ("inactivated", RejectionReason::Disabled),
+    ("permanently locked", RejectionReason::Locked),
+    ("too many failed", RejectionReason::Locked),
+    ("retry limit", RejectionReason::Locked),
+    ("principal) is expired", RejectionReason::AccountExpired),
+    ("account is expired", RejectionReason::AccountExpired),
+    ("account has expired", RejectionReason::AccountExpired),
+    ("password is expired", RejectionReason::PasswordExpired),
 ];
 
 /// What eDirectory's numbers mean (NDS errors).
-const NUMBERS: [(&str, Problem); 7] = [
-    ("(-197)", Problem::Locked),
-    ("(-217)", Problem::NotAllowed),
-    ("(-218)", Problem::OutsideHours),
-    ("(-219)", Problem::NotHere),
-    ("(-220)", Problem::AccountEnded),
-    ("(-222)", Problem::PasswordExpired),
-    ("(-223)", Problem::PasswordExpired),
+const NDS_ERRORS: [(&str, RejectionReason); 7] = [
+    ("(-197)", RejectionReason::Locked),
+    ("(-217)", RejectionReason::NotAllowed),
+    ("(-218)", RejectionReason::OutsideHours),
+    ("(-219)", RejectionReason::InvalidWorkstation),
+    ("(-220)", RejectionReason::AccountExpired),
+    ("(-222)", RejectionReason::PasswordExpired),
+    ("(-223)", RejectionReason::PasswordExpired),
 ];
 
 /// Words with which a server is unwilling to check anybody's password, or this way of sending it.
-const OF_SERVER: [&str; 21] = [
+const SERVER_ERROR_KEYWORDS: [&str; 21] = [
     "writability",
     "anonymous",
     "unauthenticated",
@@ -121,21 +121,21 @@ const OF_SERVER: [&str; 21] = [
 /// The answer of the password policy: seconds until the password expires, remaining sign-ins,
 /// error.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Policy {
+struct PolicyResponse {
     expires_in: Option<u64>,
-    left: Option<u64>,
+    grace_logins: Option<u64>,
     error: Option<i64>,
 }
 
-fn policy(value: &[u8]) -> Option<Policy> {
-    let mut policy = Policy::default();
+fn decode_policy(value: &[u8]) -> Option<PolicyResponse> {
+    let mut policy = PolicyResponse::default();
     let mut parts = Reader::new(value).inside(SEQUENCE).ok()?;
     if let Some(warning) = parts.optional(0xa0).ok()? {
         let (tag, number) = Reader::new(warning).next_element().ok()?;
         let number = u64::try_from(integer(number).ok()?).ok();
         match tag {
             0x80 => policy.expires_in = number,
-            0x81 => policy.left = number,
+            0x81 => policy.grace_logins = number,
             _ => return None,
         }
     }
@@ -146,8 +146,11 @@ fn policy(value: &[u8]) -> Option<Policy> {
 }
 
 /// The error of the password policy in an answer.
-pub(crate) fn policy_error(outcome: &Outcome) -> Option<i64> {
-    outcome.control(POLICY).and_then(policy)?.error
+pub(crate) fn policy_error(outcome: &LdapResult) -> Option<i64> {
+    outcome
+        .control(PASSWORD_POLICY_OID)
+        .and_then(decode_policy)?
+        .error
 }
 
 /// Whether an entry says that its account is disabled.
@@ -170,91 +173,111 @@ pub fn is_disabled(entry: &Entry) -> bool {
 }
 
 /// Evaluates the answer to a bind with a password that was not empty.
-pub fn judge(outcome: &Outcome) -> Standing {
-    let policy = outcome.control(POLICY).and_then(policy).unwrap_or_default();
-    let refused = |problem, is_proven| Standing::Refused(Refusal { problem, is_proven });
+pub fn classify_bind(outcome: &LdapResult) -> BindStatus {
+    let policy = outcome
+        .control(PASSWORD_POLICY_OID)
+        .and_then(decode_policy)
+        .unwrap_or_default();
+    let rejection = |reason, is_password_verified| {
+        BindStatus::Refused(BindRejection {
+            reason,
+            is_password_verified,
+        })
+    };
     match outcome.code {
-        0 if policy.error == Some(2) => refused(Problem::MustChange, true),
-        0 if outcome.control(EXPIRED).is_some() && policy.left.is_none() => {
-            refused(Problem::MustChange, true)
+        0 if policy.error == Some(2) => rejection(RejectionReason::MustChange, true),
+        0 if outcome.control(PASSWORD_EXPIRED_OID).is_some() && policy.grace_logins.is_none() => {
+            rejection(RejectionReason::MustChange, true)
         }
         0 => {
             let seconds = || {
-                let text = std::str::from_utf8(outcome.control(EXPIRING)?).ok()?;
+                let text = std::str::from_utf8(outcome.control(PASSWORD_EXPIRING_OID)?).ok()?;
                 text.trim().parse().ok()
             };
-            let left = policy.left.map(Notice::LastTimes);
-            let expires = || policy.expires_in.or_else(seconds).map(Notice::ExpiresIn);
-            Standing::Good(left.or_else(expires))
+            let grace_logins = policy.grace_logins.map(ExpiryWarning::GraceLogins);
+            let expires = || {
+                policy
+                    .expires_in
+                    .or_else(seconds)
+                    .map(ExpiryWarning::ExpiresIn)
+            };
+            BindStatus::Accepted(grace_logins.or_else(expires))
         }
-        49 => match (active_directory(&outcome.says), by_text(&outcome.says)) {
-            (Some((problem, is_proven)), _) => refused(problem, is_proven),
+        49 => match (
+            parse_ad_error(&outcome.diagnostic),
+            match_diagnostic(&outcome.diagnostic),
+        ) {
+            (Some((reason, is_password_verified)), _) => rejection(reason, is_password_verified),
             // Checked before the controls, because FreeIPA sends them without having checked the
             // password.
-            (None, Some(problem)) => refused(problem, false),
+            (None, Some(reason)) => rejection(reason, false),
             (None, None) => match policy.error {
-                Some(0) => refused(Problem::PasswordExpired, true),
-                Some(1) => refused(Problem::Locked, false),
-                Some(2) => refused(Problem::MustChange, true),
-                _ if outcome.says.contains("password expired!") => {
-                    refused(Problem::PasswordExpired, true)
+                Some(0) => rejection(RejectionReason::PasswordExpired, true),
+                Some(1) => rejection(RejectionReason::Locked, false),
+                Some(2) => rejection(RejectionReason::MustChange, true),
+                _ if outcome.diagnostic.contains("password expired!") => {
+                    rejection(RejectionReason::PasswordExpired, true)
                 }
-                _ => refused(Problem::WrongPassword, false),
+                _ => rejection(RejectionReason::WrongPassword, false),
             },
         },
         // Some servers answer this when no person has the name.
-        32 => refused(Problem::WrongPassword, false),
-        19 => refused(Problem::Locked, false),
-        48 | 53 => match unwilling(&outcome.says) {
-            Some(Problem::NotAllowed) if outcome.code == 48 => refused(Problem::NoPassword, false),
-            Some(problem) => refused(problem, false),
-            None => Standing::Unclear,
+        32 => rejection(RejectionReason::WrongPassword, false),
+        19 => rejection(RejectionReason::Locked, false),
+        48 | 53 => match classify_unwilling(&outcome.diagnostic) {
+            Some(RejectionReason::NotAllowed) if outcome.code == 48 => {
+                rejection(RejectionReason::NoPassword, false)
+            }
+            Some(reason) => rejection(reason, false),
+            None => BindStatus::Unknown,
         },
-        _ => Standing::Unclear,
+        _ => BindStatus::Unknown,
     }
 }
 
-fn by_text(says: &str) -> Option<Problem> {
-    let says = says.to_lowercase();
-    let mut texts = TEXTS.iter().chain(&NUMBERS);
-    let found = texts.find(|(text, _)| says.contains(text));
-    found.map(|(_, problem)| *problem)
+fn match_diagnostic(diagnostic: &str) -> Option<RejectionReason> {
+    let diagnostic = diagnostic.to_lowercase();
+    let mut texts = ACCOUNT_STATE_MESSAGES.iter().chain(&NDS_ERRORS);
+    let found = texts.find(|(text, _)| diagnostic.contains(text));
+    found.map(|(_, reason)| *reason)
 }
 
 /// What is wrong with an account that a server is unwilling to let in, whoever made the server; `None` if the reason is
 /// not the account.
-fn unwilling(says: &str) -> Option<Problem> {
-    if let Some(problem) = by_text(says) {
-        return Some(problem);
+fn classify_unwilling(diagnostic: &str) -> Option<RejectionReason> {
+    if let Some(reason) = match_diagnostic(diagnostic) {
+        return Some(reason);
     }
-    let says = says.to_lowercase();
-    let has = |words: &[&str]| words.iter().any(|word| says.contains(word));
-    if has(&OF_SERVER) {
+    let diagnostic = diagnostic.to_lowercase();
+    let has = |words: &[&str]| words.iter().any(|word| diagnostic.contains(word));
+    if has(&SERVER_ERROR_KEYWORDS) {
         return None;
     }
-    let is_of_password = has(&["password"]);
+    let mentions_password = has(&["password"]);
     Some(match () {
-        () if has(&["lock", "intruder", "too many", "idle"]) => Problem::Locked,
-        () if is_of_password && has(&["expired"]) => Problem::PasswordExpired,
-        () if is_of_password && has(&["reset", "must", "change"]) => Problem::MustChange,
-        () if has(&["expired", " ended"]) => Problem::AccountEnded,
-        () if has(&["disabled", "inactiv", "deactivated", "suspended"]) => Problem::Disabled,
-        () => Problem::NotAllowed,
+        () if has(&["lock", "intruder", "too many", "idle"]) => RejectionReason::Locked,
+        () if mentions_password && has(&["expired"]) => RejectionReason::PasswordExpired,
+        () if mentions_password && has(&["reset", "must", "change"]) => RejectionReason::MustChange,
+        () if has(&["expired", " ended"]) => RejectionReason::AccountExpired,
+        () if has(&["disabled", "inactiv", "deactivated", "suspended"]) => {
+            RejectionReason::Disabled
+        }
+        () => RejectionReason::NotAllowed,
     })
 }
 
-fn active_directory(says: &str) -> Option<(Problem, bool)> {
-    let (_, rest) = says.split_once(MARK)?;
+fn parse_ad_error(diagnostic: &str) -> Option<(RejectionReason, bool)> {
+    let (_, rest) = diagnostic.split_once(AD_ERROR_PREFIX)?;
     let number = rest.split(|c: char| !c.is_ascii_hexdigit()).next()?;
     Some(match number {
-        "530" => (Problem::OutsideHours, true),
-        "531" => (Problem::NotHere, true),
-        "532" => (Problem::PasswordExpired, true),
-        "533" => (Problem::Disabled, true),
-        "701" => (Problem::AccountEnded, true),
-        "773" => (Problem::MustChange, true),
-        "775" => (Problem::Locked, false),
-        _ => (Problem::WrongPassword, false),
+        "530" => (RejectionReason::OutsideHours, true),
+        "531" => (RejectionReason::InvalidWorkstation, true),
+        "532" => (RejectionReason::PasswordExpired, true),
+        "533" => (RejectionReason::Disabled, true),
+        "701" => (RejectionReason::AccountExpired, true),
+        "773" => (RejectionReason::MustChange, true),
+        "775" => (RejectionReason::Locked, false),
+        _ => (RejectionReason::WrongPassword, false),
     })
 }
 
@@ -262,155 +285,193 @@ fn active_directory(says: &str) -> Option<(Problem, bool)> {
 mod tests {
     use super::*;
 
-    fn answer(code: u32, says: &str, controls: &[(&str, &[u8])]) -> Standing {
+    fn classify(code: u32, diagnostic: &str, controls: &[(&str, &[u8])]) -> BindStatus {
         let controls = controls.iter();
-        judge(&Outcome {
+        classify_bind(&LdapResult {
             code,
-            says: says.to_owned(),
+            diagnostic: diagnostic.to_owned(),
             controls: controls
                 .map(|(name, value)| ((*name).to_owned(), value.to_vec()))
                 .collect(),
-            ..Outcome::default()
+            ..LdapResult::default()
         })
     }
 
-    fn refused(problem: Problem, is_proven: bool) -> Standing {
-        Standing::Refused(Refusal { problem, is_proven })
+    fn rejection(reason: RejectionReason, is_password_verified: bool) -> BindStatus {
+        BindStatus::Refused(BindRejection {
+            reason,
+            is_password_verified,
+        })
     }
 
     #[test]
-    fn the_password_policy_is_understood() {
-        let with = |code, value: &[u8]| answer(code, "", &[(POLICY, value)]);
-        assert_eq!(with(0, &[0x30, 0]), Standing::Good(None));
+    fn password_policy_control_is_decoded() {
+        let with = |code, value: &[u8]| classify(code, "", &[(PASSWORD_POLICY_OID, value)]);
+        assert_eq!(with(0, &[0x30, 0]), BindStatus::Accepted(None));
         let expiring = [0x30, 5, 0xa0, 3, 0x80, 1, 100];
         assert_eq!(
             with(0, &expiring),
-            Standing::Good(Some(Notice::ExpiresIn(100)))
+            BindStatus::Accepted(Some(ExpiryWarning::ExpiresIn(100)))
         );
         // The last of the grace sign-ins counts as one, not as none.
         let last = [0x30, 5, 0xa0, 3, 0x81, 1, 0];
-        assert_eq!(with(0, &last), Standing::Good(Some(Notice::LastTimes(0))));
+        assert_eq!(
+            with(0, &last),
+            BindStatus::Accepted(Some(ExpiryWarning::GraceLogins(0)))
+        );
         assert_eq!(
             with(0, &[0x30, 3, 0x81, 1, 2]),
-            refused(Problem::MustChange, true)
+            rejection(RejectionReason::MustChange, true)
         );
         assert_eq!(
             with(49, &[0x30, 3, 0x81, 1, 0]),
-            refused(Problem::PasswordExpired, true)
+            rejection(RejectionReason::PasswordExpired, true)
         );
         assert_eq!(
             with(49, &[0x30, 3, 0x81, 1, 1]),
-            refused(Problem::Locked, false)
+            rejection(RejectionReason::Locked, false)
         );
-        assert_eq!(with(49, &[0x30, 0]), refused(Problem::WrongPassword, false));
-        assert_eq!(with(49, &[0xff, 9]), refused(Problem::WrongPassword, false));
+        assert_eq!(
+            with(49, &[0x30, 0]),
+            rejection(RejectionReason::WrongPassword, false)
+        );
+        assert_eq!(
+            with(49, &[0xff, 9]),
+            rejection(RejectionReason::WrongPassword, false)
+        );
     }
 
     #[test]
-    fn active_directory_says_it_in_a_number() {
-        for (data, problem, is_proven) in [
-            ("525", Problem::WrongPassword, false),
-            ("52e", Problem::WrongPassword, false),
-            ("530", Problem::OutsideHours, true),
-            ("531", Problem::NotHere, true),
-            ("532", Problem::PasswordExpired, true),
-            ("533", Problem::Disabled, true),
-            ("701", Problem::AccountEnded, true),
-            ("773", Problem::MustChange, true),
-            ("775", Problem::Locked, false),
+    fn active_directory_error_codes_map_to_reasons() {
+        for (data, reason, is_password_verified) in [
+            ("525", RejectionReason::WrongPassword, false),
+            ("52e", RejectionReason::WrongPassword, false),
+            ("530", RejectionReason::OutsideHours, true),
+            ("531", RejectionReason::InvalidWorkstation, true),
+            ("532", RejectionReason::PasswordExpired, true),
+            ("533", RejectionReason::Disabled, true),
+            ("701", RejectionReason::AccountExpired, true),
+            ("773", RejectionReason::MustChange, true),
+            ("775", RejectionReason::Locked, false),
         ] {
-            let says = format!(
+            let diagnostic = format!(
                 "80090308: LdapErr: DSID-0C09044E, comment: AcceptSecurityContext error, data {data}, v2580\0"
             );
             assert_eq!(
-                answer(49, &says, &[]),
-                refused(problem, is_proven),
+                classify(49, &diagnostic, &[]),
+                rejection(reason, is_password_verified),
                 "{data}"
             );
         }
     }
 
     #[test]
-    fn other_servers_say_it_in_their_own_ways() {
-        let expired: &[(&str, &[u8])] = &[(EXPIRED, b"0")];
-        assert_eq!(answer(0, "", expired), refused(Problem::MustChange, true));
+    fn vendor_diagnostics_map_to_reasons() {
+        let expired: &[(&str, &[u8])] = &[(PASSWORD_EXPIRED_OID, b"0")];
         assert_eq!(
-            answer(49, "password expired!", expired),
-            refused(Problem::PasswordExpired, true)
+            classify(0, "", expired),
+            rejection(RejectionReason::MustChange, true)
+        );
+        assert_eq!(
+            classify(49, "password expired!", expired),
+            rejection(RejectionReason::PasswordExpired, true)
         );
         // FreeIPA sends these without having checked the password.
-        let policy: &[(&str, &[u8])] = &[(POLICY, &[0x30, 3, 0x81, 1, 0]), (EXPIRED, b"0")];
+        let policy: &[(&str, &[u8])] = &[
+            (PASSWORD_POLICY_OID, &[0x30, 3, 0x81, 1, 0]),
+            (PASSWORD_EXPIRED_OID, b"0"),
+        ];
         assert_eq!(
-            answer(49, "Password is expired.", policy),
-            refused(Problem::PasswordExpired, false)
+            classify(49, "Password is expired.", policy),
+            rejection(RejectionReason::PasswordExpired, false)
         );
         assert_eq!(
-            answer(49, "", expired),
-            refused(Problem::WrongPassword, false)
+            classify(49, "", expired),
+            rejection(RejectionReason::WrongPassword, false)
         );
         assert_eq!(
-            answer(0, "", &[(EXPIRING, b"86400")]),
-            Standing::Good(Some(Notice::ExpiresIn(86_400)))
+            classify(0, "", &[(PASSWORD_EXPIRING_OID, b"86400")]),
+            BindStatus::Accepted(Some(ExpiryWarning::ExpiresIn(86_400)))
         );
-        for (code, says, problem) in [
+        for (code, diagnostic, reason) in [
             (
                 19,
                 "Exceed password retry limit. Please try later.",
-                Problem::Locked,
+                RejectionReason::Locked,
             ),
             (
                 53,
                 "Account inactivated. Contact system administrator.",
-                Problem::Disabled,
+                RejectionReason::Disabled,
             ),
-            (53, "Entry permanently locked.\n", Problem::Locked),
-            (53, "Too many failed logins.\n", Problem::Locked),
+            (53, "Entry permanently locked.\n", RejectionReason::Locked),
+            (53, "Too many failed logins.\n", RejectionReason::Locked),
             (
                 53,
                 "Account (Kerberos principal) is expired",
-                Problem::AccountEnded,
+                RejectionReason::AccountExpired,
             ),
-            (49, "Password is expired.", Problem::PasswordExpired),
-            (32, "", Problem::WrongPassword),
+            (49, "Password is expired.", RejectionReason::PasswordExpired),
+            (32, "", RejectionReason::WrongPassword),
             (
                 53,
                 "NDS error: log account expired (-220)",
-                Problem::AccountEnded,
+                RejectionReason::AccountExpired,
             ),
-            (49, "NDS error: login lockout (-197)", Problem::Locked),
+            (
+                49,
+                "NDS error: login lockout (-197)",
+                RejectionReason::Locked,
+            ),
             (
                 53,
                 "NDS error: bad login time (-218)",
-                Problem::OutsideHours,
+                RejectionReason::OutsideHours,
             ),
             (
                 53,
                 "Rejecting a bind request because the account has been administratively disabled",
-                Problem::Disabled,
+                RejectionReason::Disabled,
             ),
             (
                 53,
                 "The account has been locked as a result of too many failed authentication attempts",
-                Problem::Locked,
+                RejectionReason::Locked,
             ),
             (
                 53,
                 "Rejecting a bind request because that user's password is expired",
-                Problem::PasswordExpired,
+                RejectionReason::PasswordExpired,
             ),
-            (53, "The user account has expired", Problem::AccountEnded),
-            (53, "", Problem::NotAllowed),
-            (53, "The account was suspended", Problem::Disabled),
-            (48, "inappropriate authentication", Problem::NoPassword),
-            (48, "The account is disabled", Problem::Disabled),
+            (
+                53,
+                "The user account has expired",
+                RejectionReason::AccountExpired,
+            ),
+            (53, "", RejectionReason::NotAllowed),
+            (53, "The account was suspended", RejectionReason::Disabled),
+            (
+                48,
+                "inappropriate authentication",
+                RejectionReason::NoPassword,
+            ),
+            (48, "The account is disabled", RejectionReason::Disabled),
         ] {
-            assert_eq!(answer(code, says, &[]), refused(problem, false), "{says}");
+            assert_eq!(
+                classify(code, diagnostic, &[]),
+                rejection(reason, false),
+                "{diagnostic}"
+            );
         }
         // None of these codes means a wrong password.
         for code in [1, 3, 8, 13, 51, 52, 80, 4_096] {
-            assert_eq!(answer(code, "trouble", &[]), Standing::Unclear, "{code}");
+            assert_eq!(
+                classify(code, "trouble", &[]),
+                BindStatus::Unknown,
+                "{code}"
+            );
         }
-        for (code, says) in [
+        for (code, diagnostic) in [
             (
                 53,
                 "Rejecting a bind request because the server has a writability mode of 'disabled'",
@@ -419,7 +480,11 @@ mod tests {
             (48, "anonymous bind disallowed"),
             (53, "The server is shutting down"),
         ] {
-            assert_eq!(answer(code, says, &[]), Standing::Unclear, "{says}");
+            assert_eq!(
+                classify(code, diagnostic, &[]),
+                BindStatus::Unknown,
+                "{diagnostic}"
+            );
         }
     }
 }

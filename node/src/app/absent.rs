@@ -59,7 +59,7 @@ impl Source<'_> {
             // By the attribute `user_name`, because the name that users type may be another attribute.
             Self::Directory(one) => match one
                 .directory()
-                .with(one.user_name(), Some(name))
+                .find_by_attribute(one.user_name(), Some(name))
                 .await
                 .map_err(|error| error.to_string())?
                 .as_slice()
@@ -84,7 +84,10 @@ impl Source<'_> {
         let Self::Directory(one) = self else {
             return false;
         };
-        let some = one.directory().with(one.user_name(), None::<&str>).await;
+        let some = one
+            .directory()
+            .find_by_attribute(one.user_name(), None::<&str>)
+            .await;
         some.is_ok_and(|some| !some.is_empty())
     }
 }
@@ -179,7 +182,7 @@ async fn end_absent(
     // The two looks take time as well, so the pause is shorter than `absent_after`.
     let pause = directory.absent_after() / 5 * 4;
     // Where only people themselves can read their entries, the node cannot look for them later.
-    while directory.directory().may_search() {
+    while directory.directory().can_search() {
         sleep(pause).await;
         if directory.may_ask() {
             let within = directory.absent_after();

@@ -203,7 +203,10 @@ pub(super) mod tests {
             panic!("{verdict:?}")
         };
         assert!(why.contains("code 32"), "{why}");
-        let failures = directory.directory().pools().map(|(_, pool)| pool.failures);
+        let failures = directory
+            .directory()
+            .pool_statuses()
+            .map(|(_, pool)| pool.failures);
         assert_eq!(failures, [2, 0]);
 
         is_mended.store(true, Relaxed);

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use castor_ldap::state::{Notice, Problem, Refusal, is_disabled};
+use castor_ldap::state::{BindRejection, ExpiryWarning, RejectionReason, is_disabled};
 use castor_ldap::{
-    Directory, Entry, Limits, Lookup, Person, PoolSettings, Settings, SignIn, dn, filter,
+    AuthenticationResult, ConnectionLimits, Directory, DirectorySettings, Entry, LdapUser,
+    PoolSettings, UserLookup, dn, filter,
 };
 use prometheus::core::Collector;
 use zeroize::Zeroizing;
@@ -30,7 +31,7 @@ use castor_user::name::to_nfc;
 use castor_user::{Account, AccountId, UserKey, UserName};
 use castor_util::boxed;
 pub(super) use settings::secret;
-use settings::{account, groups, ids, place, trust};
+use settings::{account, groups, ids, trust, user_search};
 
 /// Attributes with binary values, even if a value looks like text.
 const BINARY: [&str; 5] = [
@@ -87,8 +88,10 @@ impl LdapAuthenticator {
             |key, text: &str| filter::Template::parse(text).map_err(|says| wrong(key, says));
         let groups = settings.groups.as_ref().map(groups).transpose();
         let groups = groups.map_err(|says| wrong("groups.filter", says))?;
-        let direct = settings.bind_as.as_deref().map(dn::Template::parse);
-        let direct = direct.transpose().map_err(|says| wrong("bind_as", says))?;
+        let direct_bind = settings.bind_as.as_deref().map(dn::Template::parse);
+        let direct_bind = direct_bind
+            .transpose()
+            .map_err(|says| wrong("bind_as", says))?;
         let answer = settings
             .answer_time()
             .map_err(|says| wrong("answer_time", says))?;
@@ -105,20 +108,20 @@ impl LdapAuthenticator {
         let ids = ids(settings);
         // Such attributes come only if they are asked for by name.
         fetched.extend(ids.iter().cloned());
-        let directory = Directory::new(Settings {
+        let directory = Directory::new(DirectorySettings {
             servers: settings.servers().map_err(|says| wrong("urls", says))?,
             tls: trust(settings.ca_file.as_deref()).map_err(|says| wrong("ca_file", says))?,
-            limits: Limits {
-                answer,
-                ..Limits::default()
+            limits: ConnectionLimits {
+                operation_timeout: answer,
+                ..ConnectionLimits::default()
             },
             account,
-            place: place(settings, filter),
-            direct,
+            user_search: user_search(settings, filter),
+            direct_bind,
             attributes: fetched,
             groups,
-            searches: pool,
-            binds: pool,
+            search_pool: pool,
+            bind_pool: pool,
         });
         Ok(Self {
             name: interned(&settings.name),
@@ -156,10 +159,10 @@ impl LdapAuthenticator {
     #[boxed]
     pub async fn try_out(&self) -> Result<(), String> {
         let (name, key) = (self.name, &self.user_name);
-        if !self.directory.may_search() {
+        if !self.directory.can_search() {
             return Ok(());
         }
-        match self.directory.with(key, None::<&str>).await {
+        match self.directory.find_by_attribute(key, None::<&str>).await {
             Ok(some) if !some.is_empty() => Ok(()),
             Ok(_) => Err(format!(
                 "authn.ldap: the directory {name} returns no entry with {key} under its base"
@@ -176,11 +179,11 @@ impl LdapAuthenticator {
 
     /// Whether the node may ask by itself, and not only for somebody who signs in.
     pub fn may_ask(&self) -> bool {
-        let refused = self.directory.refused_since();
+        let refused = self.directory.time_since_bind_failure();
         refused.is_none_or(|since| since >= REFUSED_PAUSE)
     }
 
-    fn says(&self, error: &castor_ldap::Error) -> String {
+    fn says(&self, error: &castor_ldap::LdapError) -> String {
         format!("authn.ldap: the directory {}: {error}", self.name)
     }
 
@@ -223,7 +226,7 @@ impl LdapAuthenticator {
     }
 
     /// The principal for an entry that was found by the name `typed`; `None` if the entry has no user name.
-    pub fn principal(&self, person: &Person, typed: &str) -> Option<Account> {
+    pub fn principal(&self, person: &LdapUser, typed: &str) -> Option<Account> {
         let name = self.read_name(&person.entry, typed)?;
         let attributes = normalize(self.attributes_in(person));
         Some(Account {
@@ -251,7 +254,7 @@ impl LdapAuthenticator {
     }
 
     /// The present user name of the person with an id.
-    async fn called(&self, id: &str) -> Result<Option<UserName>, castor_ldap::Error> {
+    async fn called(&self, id: &str) -> Result<Option<UserName>, castor_ldap::LdapError> {
         let value = id
             .strip_prefix(self.name)
             .and_then(|rest| rest.strip_prefix(':'));
@@ -266,7 +269,7 @@ impl LdapAuthenticator {
             if bytes.is_empty() {
                 continue;
             }
-            let entries = self.directory.with(name, Some(&bytes)).await?;
+            let entries = self.directory.find_by_attribute(name, Some(&bytes)).await?;
             if let [entry] = entries.as_slice() {
                 return Ok(self.read_name(entry, ""));
             }
@@ -276,18 +279,23 @@ impl LdapAuthenticator {
 
     /// The person with a user name. People may type another attribute when they sign in, so the entry is searched by its own
     /// name first, and then by what its owner types: the filter may leave out somebody who cannot sign in.
-    async fn named(&self, name: &str) -> Result<Lookup, castor_ldap::Error> {
+    async fn named(&self, name: &str) -> Result<UserLookup, castor_ldap::LdapError> {
         let is_user_name = |one: &String| one.eq_ignore_ascii_case(&self.user_name);
         if !self.named_by.is_empty() && !self.named_by.iter().any(is_user_name) {
-            let entries = self.directory.with(&self.user_name, Some(name)).await?;
+            let entries = self
+                .directory
+                .find_by_attribute(&self.user_name, Some(name))
+                .await?;
             if let [entry] = entries.as_slice() {
                 let mut typed = self.named_by.iter().filter_map(|one| entry.text(one));
                 let found = match typed.next() {
                     Some(typed) => self.directory.look_up(typed).await?,
-                    None => Lookup::Nobody,
+                    None => UserLookup::NotFound,
                 };
                 return Ok(match found {
-                    Lookup::Found(person) if person.entry.dn != entry.dn => Lookup::Several,
+                    UserLookup::Found(person) if person.entry.dn != entry.dn => {
+                        UserLookup::Ambiguous
+                    }
                     found => found,
                 });
             }
@@ -304,7 +312,7 @@ impl LdapAuthenticator {
         self.named_by.is_empty() || values.any(is_id)
     }
 
-    fn attributes_in(&self, person: &Person) -> Attributes {
+    fn attributes_in(&self, person: &LdapUser) -> Attributes {
         let told = self
             .attributes
             .iter()
@@ -332,17 +340,19 @@ impl LdapAuthenticator {
     pub async fn attributes_of(&self, id: &str) -> Result<Attributes, String> {
         match self.directory.look_up(&to_nfc(id)).await {
             // A directory may treat different names as equal, so the name of the entry is compared here.
-            Ok(Lookup::Found(person)) if !self.is_named(&person.entry, id) => Ok(Attributes::new()),
-            Ok(Lookup::Found(person)) => Ok(self.attributes_in(&person)),
-            Ok(Lookup::Nobody) => Ok(Attributes::new()),
-            Ok(Lookup::Several) => {
+            Ok(UserLookup::Found(person)) if !self.is_named(&person.entry, id) => {
+                Ok(Attributes::new())
+            }
+            Ok(UserLookup::Found(person)) => Ok(self.attributes_in(&person)),
+            Ok(UserLookup::NotFound) => Ok(Attributes::new()),
+            Ok(UserLookup::Ambiguous) => {
                 Err("several entries match one user name: narrow base or filter".to_owned())
             }
             Err(error) => Err(error.to_string()),
         }
     }
 
-    fn accepted(&self, person: &Person, notice: Option<Notice>, typed: &str) -> Verdict {
+    fn accepted(&self, person: &LdapUser, notice: Option<ExpiryWarning>, typed: &str) -> Verdict {
         let now = castor_util::clock::Clock::system().timestamp();
         if expiry::must_change(&person.entry, notice, now) {
             return Verdict::Told(Rejection::MustChange);
@@ -380,13 +390,15 @@ impl LdapAuthenticator {
         }
     }
 
-    fn refused(&self, refusal: Refusal) -> Verdict {
-        let rejection = match refusal.problem {
+    fn refused(&self, refusal: BindRejection) -> Verdict {
+        let rejection = match refusal.reason {
             // Without a search nobody can tell whether the name or the password is wrong.
-            Problem::WrongPassword if !self.directory.may_search() => Rejection::UnknownUser,
+            RejectionReason::WrongPassword if !self.directory.can_search() => {
+                Rejection::UnknownUser
+            }
             problem => rejection_of(problem),
         };
-        if refusal.is_proven || (self.tell_locked && rejection == Rejection::Locked) {
+        if refusal.is_password_verified || (self.tell_locked && rejection == Rejection::Locked) {
             Verdict::Told(rejection)
         } else {
             Verdict::Rejected(rejection)
@@ -408,15 +420,19 @@ impl Authenticator for LdapAuthenticator {
             // Only one spelling is tried, because a second one would count as a second failure at the directory.
             let user = to_nfc(credential.username());
             let password = composed_secret(credential.password());
-            let answer = self.directory.sign_in(&user, &password).await;
-            if let Ok(SignIn::Accepted(..) | SignIn::Refused(_)) = answer {
+            let answer = self.directory.authenticate(&user, &password).await;
+            if let Ok(AuthenticationResult::Accepted(..) | AuthenticationResult::Refused(_)) =
+                answer
+            {
                 self.judges.store(true, Ordering::Relaxed);
             }
             match answer {
-                Ok(SignIn::Accepted(person, notice)) => self.accepted(&person, notice, &user),
-                Ok(SignIn::Refused(refusal)) => self.refused(refusal),
-                Ok(SignIn::Nobody) => Verdict::Rejected(Rejection::UnknownUser),
-                Ok(SignIn::Several) => {
+                Ok(AuthenticationResult::Accepted(person, notice)) => {
+                    self.accepted(&person, notice, &user)
+                }
+                Ok(AuthenticationResult::Refused(refusal)) => self.refused(refusal),
+                Ok(AuthenticationResult::NotFound) => Verdict::Rejected(Rejection::UnknownUser),
+                Ok(AuthenticationResult::Ambiguous) => {
                     // Log reference: logins/user-entry
                     tracing::error!(
                         directory = self.name,
@@ -449,7 +465,7 @@ impl Authenticator for LdapAuthenticator {
         }
         Box::pin(async move {
             // A directory that cannot search is the last handler, so it always answers itself.
-            if self.directory.may_search() && self.knows(credential.username()).await == Some(false)
+            if self.directory.can_search() && self.knows(credential.username()).await == Some(false)
             {
                 return None;
             }
@@ -457,12 +473,14 @@ impl Authenticator for LdapAuthenticator {
             let (old, new) = (composed_secret(credential.password()), composed_secret(new));
             Some(
                 match self.directory.change_password(&user, &old, &new).await {
-                    Ok(castor_ldap::NewPassword::Taken) => NewPassword::Taken,
-                    Ok(castor_ldap::NewPassword::Refused) => NewPassword::Refused,
-                    Ok(castor_ldap::NewPassword::NotGood(weakness)) => {
+                    Ok(castor_ldap::PasswordChangeResult::Changed) => NewPassword::Taken,
+                    Ok(castor_ldap::PasswordChangeResult::InvalidCredentials) => {
+                        NewPassword::Refused
+                    }
+                    Ok(castor_ldap::PasswordChangeResult::PolicyViolation(weakness)) => {
                         NewPassword::NotGood(weakness)
                     }
-                    Ok(castor_ldap::NewPassword::NotHere(says)) => {
+                    Ok(castor_ldap::PasswordChangeResult::NotPermitted(says)) => {
                         // Log reference: logins/password-change | The directory refused the change, or did not respond | See
                         // [password changes](../operating/directory.md#password-change-at-login)
                         tracing::error!(
@@ -487,16 +505,16 @@ impl Authenticator for LdapAuthenticator {
     }
 
     fn finds_names(&self) -> bool {
-        self.directory.may_search()
+        self.directory.can_search()
     }
 
     fn knows<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
             // A directory that cannot search is the last handler, so no later one depends on this answer.
-            if !self.directory.may_search() {
+            if !self.directory.can_search() {
                 return Some(false);
             }
-            match self.directory.knows(&to_nfc(username)).await {
+            match self.directory.has_user(&to_nfc(username)).await {
                 Ok(knows) => Some(knows),
                 Err(error) => {
                     tracing::warn!(directory = self.name, %error, "a sign-in could not be decided");
@@ -508,7 +526,10 @@ impl Authenticator for LdapAuthenticator {
 
     fn has_name<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
-            let named = self.directory.with(&self.user_name, Some(username)).await;
+            let named = self
+                .directory
+                .find_by_attribute(&self.user_name, Some(username))
+                .await;
             Some(!named.ok()?.is_empty() || self.knows(username).await?)
         })
     }
@@ -517,8 +538,11 @@ impl Authenticator for LdapAuthenticator {
         Box::pin(async move {
             let traced = async {
                 // The filter may leave out somebody for a while.
-                let named = self.directory.with(&self.user_name, Some(username)).await?;
-                Ok::<_, castor_ldap::Error>(Trace {
+                let named = self
+                    .directory
+                    .find_by_attribute(&self.user_name, Some(username))
+                    .await?;
+                Ok::<_, castor_ldap::LdapError>(Trace {
                     has_name: !named.is_empty(),
                     now_called: self.called(id).await?,
                 })
@@ -533,14 +557,14 @@ impl Authenticator for LdapAuthenticator {
 
     fn admit<'a>(&'a self, username: &'a str) -> BoxFuture<'a, Verdict> {
         Box::pin(async move {
-            if !self.directory.may_search() {
+            if !self.directory.can_search() {
                 return Verdict::Rejected(Rejection::UnknownUser);
             }
             let user = to_nfc(username);
             let person = match self.named(&user).await {
-                Ok(Lookup::Found(person)) => person,
-                Ok(Lookup::Nobody) => return Verdict::Rejected(Rejection::UnknownUser),
-                Ok(Lookup::Several) => return Verdict::Rejected(Rejection::Ambiguous),
+                Ok(UserLookup::Found(person)) => person,
+                Ok(UserLookup::NotFound) => return Verdict::Rejected(Rejection::UnknownUser),
+                Ok(UserLookup::Ambiguous) => return Verdict::Rejected(Rejection::Ambiguous),
                 Err(error) => {
                     tracing::warn!(directory = self.name, %error, "a user could not be looked up");
                     return Verdict::Unavailable(self.says(&error));
@@ -574,18 +598,18 @@ impl Authenticator for LdapAuthenticator {
 }
 
 /// The reason for the audit record.
-pub fn rejection_of(problem: Problem) -> Rejection {
+pub fn rejection_of(problem: RejectionReason) -> Rejection {
     match problem {
-        Problem::WrongPassword => Rejection::WrongPassword,
-        Problem::PasswordExpired => Rejection::PasswordExpired,
-        Problem::MustChange => Rejection::MustChange,
-        Problem::AccountEnded => Rejection::AccountEnded,
-        Problem::Disabled => Rejection::Disabled,
-        Problem::Locked => Rejection::Locked,
-        Problem::OutsideHours => Rejection::OutsideHours,
-        Problem::NotHere => Rejection::NotHere,
-        Problem::NoPassword => Rejection::NoPassword,
-        Problem::NotAllowed => Rejection::NotAllowed,
+        RejectionReason::WrongPassword => Rejection::WrongPassword,
+        RejectionReason::PasswordExpired => Rejection::PasswordExpired,
+        RejectionReason::MustChange => Rejection::MustChange,
+        RejectionReason::AccountExpired => Rejection::AccountEnded,
+        RejectionReason::Disabled => Rejection::Disabled,
+        RejectionReason::Locked => Rejection::Locked,
+        RejectionReason::OutsideHours => Rejection::OutsideHours,
+        RejectionReason::InvalidWorkstation => Rejection::NotHere,
+        RejectionReason::NoPassword => Rejection::NoPassword,
+        RejectionReason::NotAllowed => Rejection::NotAllowed,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use castor_ldap::{Account, Groups, Scope, SearchBase, filter};
+use castor_ldap::{GroupSearch, Scope, SearchAccount, UserSearch, filter};
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore};
 use zeroize::Zeroizing;
@@ -34,28 +34,28 @@ pub(super) fn ids(settings: &config::Directory) -> Vec<String> {
 }
 
 /// Where the directory has its people.
-pub(super) fn place(settings: &config::Directory, filter: filter::Template) -> SearchBase {
-    SearchBase {
+pub(super) fn user_search(settings: &config::Directory, filter: filter::Template) -> UserSearch {
+    UserSearch {
         bases: settings.base.all().to_vec(),
         scope: match settings.scope {
             config::Scope::Subtree => Scope::Subtree,
             config::Scope::One => Scope::One,
         },
         filter,
-        is_alike: |one, other| to_skeleton(one) == to_skeleton(other),
+        names_match: |one, other| to_skeleton(one) == to_skeleton(other),
     }
 }
 
-pub(super) fn account(settings: &config::Directory) -> Result<Option<Account>, String> {
+pub(super) fn account(settings: &config::Directory) -> Result<Option<SearchAccount>, String> {
     let (Some(dn), Some(path)) = (&settings.bind_dn, &settings.bind_password_file) else {
         return Ok(None);
     };
     let (dn, password) = (dn.clone(), secret(path)?);
-    Ok(Some(Account { dn, password }))
+    Ok(Some(SearchAccount { dn, password }))
 }
 
-pub(super) fn groups(settings: &config::Groups) -> Result<Groups, String> {
-    Ok(Groups {
+pub(super) fn groups(settings: &config::Groups) -> Result<GroupSearch, String> {
+    Ok(GroupSearch {
         base: settings.base.clone(),
         filter: filter::Template::parse(&settings.filter)?,
         attribute: settings.attribute.clone(),

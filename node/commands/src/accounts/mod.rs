@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use castor_authn::conflicts::{NameCheck, check_name, find_sources};
-use castor_ldap::{Lookup, SignIn};
+use castor_ldap::{AuthenticationResult, UserLookup};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -29,7 +29,7 @@ use castor_authn::ldap::{LdapAuthenticator, rejection_of};
 use castor_authn::password::HashPool;
 use castor_authn::spelling::composed_secret;
 use castor_authn::sql::SqlAuthenticator;
-use castor_authn::{Authenticator, Credential, Notice, Verdict};
+use castor_authn::{Authenticator, Credential, ExpiryWarning, Verdict};
 use castor_config::{self as config, Config, Live};
 use castor_ops::outbound::{Outbound, OutboundMetrics, Trust, TrustError};
 use castor_services::service_url::ServiceUrl;
@@ -448,42 +448,46 @@ async fn ask(of: &LdapAuthenticator, name: &str, password: Option<&Zeroizing<Str
     let name = &*to_nfc(name);
     let several = || "several entries have this name: narrow base or filter".to_owned();
     let mut is_silent = false;
-    let mut silent = |error: castor_ldap::Error| {
+    let mut silent = |error: castor_ldap::LdapError| {
         is_silent = true;
         (error.to_string(), false, None)
     };
     let (outcome, is_good, person) = match password {
-        None if !of.directory().may_search() => {
+        None if !of.directory().can_search() => {
             let says =
                 "without bind_dn, a user can be looked up only with their password: try --password";
             (says.to_owned(), false, None)
         }
         None => match of.directory().look_up(name).await {
-            Ok(Lookup::Found(person)) => ("found".to_owned(), true, Some(person)),
-            Ok(Lookup::Nobody) => (NOBODY.to_owned(), false, None),
-            Ok(Lookup::Several) => (several(), false, None),
+            Ok(UserLookup::Found(person)) => ("found".to_owned(), true, Some(person)),
+            Ok(UserLookup::NotFound) => (NOBODY.to_owned(), false, None),
+            Ok(UserLookup::Ambiguous) => (several(), false, None),
             Err(error) => silent(error),
         },
         Some(password) => {
             let password = composed_secret(password);
             let now = Clock::system().timestamp();
-            match of.directory().sign_in(name, &password).await {
-                Ok(SignIn::Accepted(person, notice)) => {
+            match of.directory().authenticate(name, &password).await {
+                Ok(AuthenticationResult::Accepted(person, notice)) => {
                     let must_change = must_change(&person.entry, notice, now);
                     let says = match notice {
                         _ if must_change => "the password is right, and must be changed first",
-                        Some(Notice::LastTimes(_)) => "the password is right, and has expired",
-                        Some(Notice::ExpiresIn(_)) => "the password is right, and expires soon",
+                        Some(ExpiryWarning::GraceLogins(_)) => {
+                            "the password is right, and has expired"
+                        }
+                        Some(ExpiryWarning::ExpiresIn(_)) => {
+                            "the password is right, and expires soon"
+                        }
                         None => "the password is right",
                     };
                     (says.to_owned(), !must_change, Some(person))
                 }
-                Ok(SignIn::Refused(refusal)) => {
-                    let why = rejection_of(refusal.problem).as_str();
+                Ok(AuthenticationResult::Refused(refusal)) => {
+                    let why = rejection_of(refusal.reason).as_str();
                     (format!("refused: {}", in_words(why)), false, None)
                 }
-                Ok(SignIn::Nobody) => (NOBODY.to_owned(), false, None),
-                Ok(SignIn::Several) => (several(), false, None),
+                Ok(AuthenticationResult::NotFound) => (NOBODY.to_owned(), false, None),
+                Ok(AuthenticationResult::Ambiguous) => (several(), false, None),
                 Err(error) => silent(error),
             }
         }

@@ -7,10 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::support::{NEW, OLD, Running, account, change, identity, own_address, secret, settings};
-use castor_ldap::state::{Problem, Refusal};
+use crate::support::{
+    NEW_PASSWORD, OLD_PASSWORD, ServerProcess, account, change_password, issue_certificate, secret,
+    settings, unique_loopback_address,
+};
+use castor_ldap::state::{BindRejection, RejectionReason};
 use castor_ldap::{
-    Directory, Groups, Lookup, NewPassword, Security, Settings, SignIn, Weakness, dn, filter,
+    AuthenticationResult, Directory, DirectorySettings, GroupSearch, PasswordChangeResult,
+    PasswordViolation, Security, UserLookup, dn, filter,
 };
 use rustls::ClientConfig;
 
@@ -19,24 +23,24 @@ const FILTER: &str = "(&(objectClass=user)(|(sAMAccountName={user})(userPrincipa
 
 /// A domain for one test: its ports cannot be chosen, but its address can.
 struct Samba {
-    _server: Running,
+    _server: ServerProcess,
     address: IpAddr,
     tls: Arc<ClientConfig>,
 }
 
-fn config(place: &Path, address: IpAddr) -> String {
-    let place = place.display();
+fn config(folder: &Path, address: IpAddr) -> String {
+    let folder = folder.display();
     format!(
         "[global]\nnetbios name = DC1\nrealm = EXAMPLE.TEST\nworkgroup = EXAMPLE\n\
          server role = active directory domain controller\nserver services = ldap\n\
          interfaces = {address}/8\nbind interfaces only = yes\n\
-         private dir = {place}/private\nstate directory = {place}/state\n\
-         cache directory = {place}/cache\nlock directory = {place}/lock\n\
-         pid directory = {place}/run\nncalrpc dir = {place}/run/ncalrpc\n\
-         binddns dir = {place}/bind\nlog file = {place}/samba.log\n\
-         tls keyfile = {place}/key.pem\ntls certfile = {place}/cert.pem\ntls cafile =\n\
-         [netlogon]\npath = {place}/sysvol/example.test/scripts\n\
-         [sysvol]\npath = {place}/sysvol\n"
+         private dir = {folder}/private\nstate directory = {folder}/state\n\
+         cache directory = {folder}/cache\nlock directory = {folder}/lock\n\
+         pid directory = {folder}/run\nncalrpc dir = {folder}/run/ncalrpc\n\
+         binddns dir = {folder}/bind\nlog file = {folder}/samba.log\n\
+         tls keyfile = {folder}/key.pem\ntls certfile = {folder}/cert.pem\ntls cafile =\n\
+         [netlogon]\npath = {folder}/sysvol/example.test/scripts\n\
+         [sysvol]\npath = {folder}/sysvol\n"
     )
 }
 
@@ -45,12 +49,12 @@ fn run(command: &mut Command) -> Result<(), String> {
     if done.status.success() {
         return Ok(());
     }
-    let says = String::from_utf8_lossy(&done.stderr);
-    Err(says.lines().last().unwrap_or_default().to_owned())
+    let output = String::from_utf8_lossy(&done.stderr);
+    Err(output.lines().last().unwrap_or_default().to_owned())
 }
 
 /// Creates the files of a domain with its people, and returns its configuration.
-fn make(folder: &Path, address: IpAddr) -> Result<PathBuf, String> {
+fn provision_domain(folder: &Path, address: IpAddr) -> Result<PathBuf, String> {
     for name in ["private", "state", "cache", "lock", "run", "bind", "sysvol"] {
         fs::create_dir(folder.join(name)).unwrap();
     }
@@ -61,36 +65,36 @@ fn make(folder: &Path, address: IpAddr) -> Result<PathBuf, String> {
         .args(["domain", "provision", "--dns-backend=NONE", "--quiet"])
         .args(domain.split(' '))
         .arg(format!("--host-ip={address}"))
-        .arg(format!("--adminpass={OLD}"))
+        .arg(format!("--adminpass={OLD_PASSWORD}"))
         .arg(format!("--configfile={}", file.display())))?;
-    let people = concat!(
+    let script = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/servers/active_directory.py"
     );
     // The system's Python, which has Samba's modules.
     let mut python = Command::new("/usr/bin/python3");
-    run(python.arg(people).arg(&file).arg(OLD))?;
+    run(python.arg(script).arg(&file).arg(OLD_PASSWORD))?;
     Ok(file)
 }
 
 impl Samba {
     /// Creates a domain and starts it; returns the reason when that is not possible.
     async fn start(folder: &Path) -> Result<Self, String> {
-        let is_there = |path: &str| Path::new(path).exists();
-        if !is_there("/usr/sbin/samba") || !is_there("/usr/share/samba/setup") {
+        let exists = |path: &str| Path::new(path).exists();
+        if !exists("/usr/sbin/samba") || !exists("/usr/share/samba/setup") {
             return Err("Samba is missing; `make install-tools` installs it".to_owned());
         }
         if fs::metadata("/proc/self").unwrap().uid() != 0 {
             return Err("Samba needs root; `make unit` skips this test without it".to_owned());
         }
-        let address = own_address();
-        let tls = identity(folder, address);
-        let file = make(folder, address)?;
+        let address = unique_loopback_address();
+        let tls = issue_certificate(folder, address);
+        let file = provision_domain(folder, address)?;
         let mut server = Command::new("/usr/sbin/samba");
         server.arg("--interactive");
         server.arg(format!("--configfile={}", file.display()));
-        let at = SocketAddr::new(address, 636);
-        let server = Running::start(server, &folder.join("log"), at).await?;
+        let ldaps = SocketAddr::new(address, 636);
+        let server = ServerProcess::start(server, &folder.join("log"), ldaps).await?;
         Ok(Self {
             _server: server,
             address,
@@ -99,51 +103,67 @@ impl Samba {
     }
 
     /// The settings that the documentation recommends.
-    fn settings(&self) -> Settings {
-        let at = SocketAddr::new(self.address, 636);
-        let mut settings = settings(at, Security::Tls, &self.tls);
+    fn settings(&self) -> DirectorySettings {
+        let address = SocketAddr::new(self.address, 636);
+        let mut settings = settings(address, Security::Tls, &self.tls);
         settings.account = account("castor@example.test");
-        settings.place.bases = vec![DOMAIN.to_owned()];
-        settings.place.filter = filter::Template::parse(FILTER).unwrap();
+        settings.user_search.bases = vec![DOMAIN.to_owned()];
+        settings.user_search.filter = filter::Template::parse(FILTER).unwrap();
         settings
     }
 }
 
-fn refused(problem: Problem, is_proven: bool) -> SignIn {
-    SignIn::Refused(Refusal { problem, is_proven })
+fn rejection(reason: RejectionReason, is_password_verified: bool) -> AuthenticationResult {
+    AuthenticationResult::Refused(BindRejection {
+        reason,
+        is_password_verified,
+    })
 }
 
-async fn sign_in(directory: &Directory, user: &str, password: &str) -> SignIn {
-    directory.sign_in(user, &secret(password)).await.unwrap()
+async fn authenticate(directory: &Directory, user: &str, password: &str) -> AuthenticationResult {
+    directory
+        .authenticate(user, &secret(password))
+        .await
+        .unwrap()
 }
 
-async fn tells_the_state_of_accounts(samba: &Samba) {
+async fn check_account_states(samba: &Samba) {
     let directory = Directory::new(samba.settings());
-    for (user, problem) in [
-        ("eva", Problem::PasswordExpired),
-        ("mia", Problem::MustChange),
-        ("dora", Problem::Disabled),
-        ("hanna", Problem::OutsideHours),
-        ("wanda", Problem::NotHere),
-        ("enda", Problem::AccountEnded),
+    for (user, reason) in [
+        ("eva", RejectionReason::PasswordExpired),
+        ("mia", RejectionReason::MustChange),
+        ("dora", RejectionReason::Disabled),
+        ("hanna", RejectionReason::OutsideHours),
+        ("wanda", RejectionReason::InvalidWorkstation),
+        ("enda", RejectionReason::AccountExpired),
     ] {
-        assert_eq!(sign_in(&directory, user, OLD).await, refused(problem, true));
-        let wrong = sign_in(&directory, user, "wrong").await;
-        assert_eq!(wrong, refused(Problem::WrongPassword, false), "{user}");
+        assert_eq!(
+            authenticate(&directory, user, OLD_PASSWORD).await,
+            rejection(reason, true)
+        );
+        let wrong = authenticate(&directory, user, "wrong").await;
+        assert_eq!(
+            wrong,
+            rejection(RejectionReason::WrongPassword, false),
+            "{user}"
+        );
     }
     for _ in 0..3 {
-        sign_in(&directory, "lou", "wrong").await;
+        authenticate(&directory, "lou", "wrong").await;
     }
-    let locked = refused(Problem::Locked, false);
-    assert_eq!(sign_in(&directory, "lou", OLD).await, locked);
-    assert_eq!(sign_in(&directory, "nobody", OLD).await, SignIn::Nobody);
+    let locked = rejection(RejectionReason::Locked, false);
+    assert_eq!(authenticate(&directory, "lou", OLD_PASSWORD).await, locked);
+    assert_eq!(
+        authenticate(&directory, "nobody", OLD_PASSWORD).await,
+        AuthenticationResult::NotFound
+    );
 }
 
-async fn finds_people_and_groups(samba: &Samba) {
+async fn check_user_and_group_search(samba: &Samba) {
     let mut settings = samba.settings();
     settings.servers[0].security = Security::StartTls;
     settings.servers[0].port = 389;
-    settings.groups = Some(Groups {
+    settings.groups = Some(GroupSearch {
         base: DOMAIN.to_owned(),
         filter: filter::Template::parse("(member:1.2.840.113556.1.4.1941:={dn})").unwrap(),
         attribute: "cn".to_owned(),
@@ -152,96 +172,161 @@ async fn finds_people_and_groups(samba: &Samba) {
     });
     let directory = Directory::new(settings);
     let two = directory
-        .with("sAMAccountName", None::<&str>)
+        .find_by_attribute("sAMAccountName", None::<&str>)
         .await
         .unwrap();
     assert_eq!(two.len(), 2, "more than was asked for is no trouble");
-    let one = directory.with("sAMAccountName", Some("ada")).await.unwrap();
+    let one = directory
+        .find_by_attribute("sAMAccountName", Some("ada"))
+        .await
+        .unwrap();
     assert_eq!(one.len(), 1);
     for name in ["ada", "ADA@example.test"] {
-        let SignIn::Accepted(person, None) = sign_in(&directory, name, OLD).await else {
+        let AuthenticationResult::Accepted(ldap_user, None) =
+            authenticate(&directory, name, OLD_PASSWORD).await
+        else {
             panic!("{name}");
         };
-        assert_eq!(person.entry.text("mail"), Some("ada@mail.example.test"));
-        let groups: Vec<&[u8]> = person.groups.iter().map(Vec::as_slice).collect();
+        assert_eq!(ldap_user.entry.text("mail"), Some("ada@mail.example.test"));
+        let groups: Vec<&[u8]> = ldap_user.groups.iter().map(Vec::as_slice).collect();
         assert_eq!(groups, [&b"faculty"[..], b"mathematics", b"university"]);
     }
 }
 
-async fn tells_every_value(samba: &Samba) {
+async fn check_range_retrieval(samba: &Samba) {
     let mut settings = samba.settings();
-    settings.place.filter = filter::Template::parse("(cn={user})").unwrap();
+    settings.user_search.filter = filter::Template::parse("(cn={user})").unwrap();
     // Samba sends all values at once unless fewer are requested.
     settings.attributes = vec!["member;range=0-999".to_owned()];
-    let Ok(Lookup::Found(group)) = Directory::new(settings).look_up("everybody").await else {
+    let Ok(UserLookup::Found(group)) = Directory::new(settings).look_up("everybody").await else {
         panic!("the group is there");
     };
     assert_eq!(group.entry.values("member").len(), 1_600);
 }
 
-async fn lets_people_sign_in_by_their_own_name(samba: &Samba) {
+async fn check_direct_bind(samba: &Samba) {
     for name in ["{user}@example.test", "EXAMPLE\\{user}"] {
         for account in [None, account("castor@example.test")] {
             let mut settings = samba.settings();
             settings.account = account;
-            settings.direct = Some(dn::Template::parse(name).unwrap());
+            settings.direct_bind = Some(dn::Template::parse(name).unwrap());
             let directory = Directory::new(settings);
-            let answer = sign_in(&directory, "ada", OLD).await;
-            assert!(matches!(answer, SignIn::Accepted(..)), "{name}: {answer:?}");
+            let response = authenticate(&directory, "ada", OLD_PASSWORD).await;
+            assert!(
+                matches!(response, AuthenticationResult::Accepted(..)),
+                "{name}: {response:?}"
+            );
         }
     }
 }
 
-async fn changes_passwords(samba: &Samba) {
+async fn check_password_changes(samba: &Samba) {
     let directory = Directory::new(samba.settings());
-    let not_good = NewPassword::NotGood;
+    let rejected_for = PasswordChangeResult::PolicyViolation;
     for (user, old, new, expected) in [
-        ("ada", "wrong", NEW, NewPassword::Refused),
-        ("ada", OLD, "Ab1", not_good(Weakness::TooShort)),
         (
             "ada",
-            OLD,
-            "onlysmallletters",
-            not_good(Weakness::TooSimple),
+            "wrong",
+            NEW_PASSWORD,
+            PasswordChangeResult::InvalidCredentials,
         ),
-        ("ada", OLD, OLD, not_good(Weakness::UsedBefore)),
-        ("ada", OLD, NEW, NewPassword::Taken),
-        ("eva", "wrong", NEW, NewPassword::Refused),
-        ("eva", OLD, "Ab1", not_good(Weakness::TooShort)),
-        ("eva", OLD, NEW, NewPassword::Taken),
-        ("mia", OLD, NEW, NewPassword::Taken),
-        ("dora", OLD, NEW, NewPassword::Refused),
-        ("lou", OLD, NEW, NewPassword::Refused),
+        (
+            "ada",
+            OLD_PASSWORD,
+            "Ab1",
+            rejected_for(PasswordViolation::TooShort),
+        ),
+        (
+            "ada",
+            OLD_PASSWORD,
+            "onlysmallletters",
+            rejected_for(PasswordViolation::TooSimple),
+        ),
+        (
+            "ada",
+            OLD_PASSWORD,
+            OLD_PASSWORD,
+            rejected_for(PasswordViolation::UsedBefore),
+        ),
+        (
+            "ada",
+            OLD_PASSWORD,
+            NEW_PASSWORD,
+            PasswordChangeResult::Changed,
+        ),
+        (
+            "eva",
+            "wrong",
+            NEW_PASSWORD,
+            PasswordChangeResult::InvalidCredentials,
+        ),
+        (
+            "eva",
+            OLD_PASSWORD,
+            "Ab1",
+            rejected_for(PasswordViolation::TooShort),
+        ),
+        (
+            "eva",
+            OLD_PASSWORD,
+            NEW_PASSWORD,
+            PasswordChangeResult::Changed,
+        ),
+        (
+            "mia",
+            OLD_PASSWORD,
+            NEW_PASSWORD,
+            PasswordChangeResult::Changed,
+        ),
+        (
+            "dora",
+            OLD_PASSWORD,
+            NEW_PASSWORD,
+            PasswordChangeResult::InvalidCredentials,
+        ),
+        (
+            "lou",
+            OLD_PASSWORD,
+            NEW_PASSWORD,
+            PasswordChangeResult::InvalidCredentials,
+        ),
     ] {
-        let changed = change(&directory, user, old, new).await;
+        let changed = change_password(&directory, user, old, new).await;
         assert_eq!(changed, expected, "{user} {new}");
     }
     for user in ["ada", "eva", "mia"] {
-        let answer = sign_in(&directory, user, NEW).await;
-        assert!(matches!(answer, SignIn::Accepted(..)), "{user}: {answer:?}");
+        let response = authenticate(&directory, user, NEW_PASSWORD).await;
+        assert!(
+            matches!(response, AuthenticationResult::Accepted(..)),
+            "{user}: {response:?}"
+        );
     }
     // The change uses only the person's own rights, and never changes another person who has the
     // same password.
     for (found, expected) in [
-        ("(sAMAccountName=castor)", NewPassword::Refused),
-        (FILTER, NewPassword::Taken),
+        (
+            "(sAMAccountName=castor)",
+            PasswordChangeResult::InvalidCredentials,
+        ),
+        (FILTER, PasswordChangeResult::Changed),
     ] {
         let mut settings = samba.settings();
         settings.account = None;
-        settings.place.filter = filter::Template::parse(found).unwrap();
-        settings.direct = Some(dn::Template::parse("{user}@example.test").unwrap());
-        let changed = change(&Directory::new(settings), "bob", OLD, NEW).await;
+        settings.user_search.filter = filter::Template::parse(found).unwrap();
+        settings.direct_bind = Some(dn::Template::parse("{user}@example.test").unwrap());
+        let changed =
+            change_password(&Directory::new(settings), "bob", OLD_PASSWORD, NEW_PASSWORD).await;
         assert_eq!(changed, expected, "{found}");
     }
 }
 
 #[tokio::test]
-async fn people_of_an_active_directory() {
+async fn active_directory_supports_login_search_and_password_change() {
     let folder = tempfile::tempdir().unwrap();
     let samba = Samba::start(folder.path()).await.unwrap();
-    tells_the_state_of_accounts(&samba).await;
-    finds_people_and_groups(&samba).await;
-    tells_every_value(&samba).await;
-    lets_people_sign_in_by_their_own_name(&samba).await;
-    changes_passwords(&samba).await;
+    check_account_states(&samba).await;
+    check_user_and_group_search(&samba).await;
+    check_range_retrieval(&samba).await;
+    check_direct_bind(&samba).await;
+    check_password_changes(&samba).await;
 }

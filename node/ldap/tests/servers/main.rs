@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 mod active_directory;
-mod broken;
+mod failover;
+mod invalid_responses;
 mod password;
-mod silence;
 mod support;

@@ -5,23 +5,28 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{NEW, OLD, Running, account, change, identity, own_address, secret, settings};
-use castor_ldap::{Directory, NewPassword, Security, SignIn, Weakness, dn};
+use crate::support::{
+    NEW_PASSWORD, OLD_PASSWORD, ServerProcess, account, change_password, issue_certificate, secret,
+    settings, unique_loopback_address,
+};
+use castor_ldap::{
+    AuthenticationResult, Directory, PasswordChangeResult, PasswordViolation, Security, dn,
+};
 
 const SLAPD: &str = "/usr/sbin/slapd";
 pub(crate) const SUFFIX: &str = "dc=example,dc=edu";
 
 /// Its configuration; `rights` are the rights that the account that searches has on passwords.
-fn config(place: &Path, rights: &str) -> String {
-    let place = place.display();
+fn config(folder: &Path, rights: &str) -> String {
+    let folder = folder.display();
     format!(
         "include /etc/ldap/schema/core.schema\n\
          include /etc/ldap/schema/cosine.schema\n\
          include /etc/ldap/schema/inetorgperson.schema\n\
          modulepath /usr/lib/ldap\nmoduleload back_mdb\nmoduleload ppolicy\n\
-         pidfile {place}/pid\nargsfile {place}/args\n\
-         TLSCertificateFile {place}/cert.pem\nTLSCertificateKeyFile {place}/key.pem\n\
-         database mdb\nsuffix \"{SUFFIX}\"\ndirectory {place}/data\n\
+         pidfile {folder}/pid\nargsfile {folder}/args\n\
+         TLSCertificateFile {folder}/cert.pem\nTLSCertificateKeyFile {folder}/key.pem\n\
+         database mdb\nsuffix \"{SUFFIX}\"\ndirectory {folder}/data\n\
          overlay ppolicy\nppolicy_default \"cn=policy,{SUFFIX}\"\nppolicy_hash_cleartext\n\
          access to attrs=userPassword by self write by dn.exact=\"cn=castor,{SUFFIX}\" {rights}\n\
          \x20 by anonymous auth by * none\n\
@@ -30,11 +35,11 @@ fn config(place: &Path, rights: &str) -> String {
     )
 }
 
-fn people() -> String {
+fn users_ldif() -> String {
     let mut ldif = format!(
         "dn: {SUFFIX}\nobjectClass: dcObject\nobjectClass: organization\no: Example\n\n\
          dn: cn=castor,{SUFFIX}\nobjectClass: organizationalRole\nobjectClass: simpleSecurityObject\n\
-         userPassword: {OLD}\n\n\
+         userPassword: {OLD_PASSWORD}\n\n\
          dn: cn=policy,{SUFFIX}\nobjectClass: device\nobjectClass: pwdPolicy\n\
          pwdAttribute: userPassword\npwdMaxAge: 7776000\npwdLockout: TRUE\npwdMaxFailure: 2\n\
          pwdMinLength: 8\npwdCheckQuality: 1\npwdInHistory: 3\npwdMustChange: TRUE\npwdSafeModify: TRUE\n\n\
@@ -61,144 +66,178 @@ fn people() -> String {
     ] {
         ldif.push_str(&format!(
             "dn: uid={uid},{SUFFIX}\nobjectClass: inetOrgPerson\nuid: {uid}\ncn: {uid}\nsn: Example\n\
-             userPassword: {OLD}\n{state}\n"
+             userPassword: {OLD_PASSWORD}\n{state}\n"
         ));
     }
     ldif
 }
 
 /// Starts it; `rights` are those of the account that searches.
-pub(crate) async fn start(
+pub(crate) async fn start_openldap(
     folder: &Path,
-    (at, security): (SocketAddr, Security),
+    (address, security): (SocketAddr, Security),
     rights: &str,
-) -> Running {
+) -> ServerProcess {
     let file = folder.join("slapd.conf");
     fs::create_dir(folder.join("data")).unwrap();
     fs::write(&file, config(folder, rights)).unwrap();
-    fs::write(folder.join("people.ldif"), people()).unwrap();
-    let filled = Command::new(SLAPD)
+    fs::write(folder.join("people.ldif"), users_ldif()).unwrap();
+    let import = Command::new(SLAPD)
         .args(["-T", "add", "-f"])
         .arg(&file)
         .arg("-l")
         .arg(folder.join("people.ldif"))
         .output()
         .unwrap_or_else(|error| panic!("{SLAPD}: {error}; `make install-tools` installs it"));
-    let says = String::from_utf8_lossy(&filled.stderr);
-    assert!(filled.status.success(), "{says}");
+    let output = String::from_utf8_lossy(&import.stderr);
+    assert!(import.status.success(), "{output}");
     let mut server = Command::new(SLAPD);
     server.arg("-f").arg(file).args(["-d", "0", "-h"]);
     let scheme = match security {
         Security::Tls => "ldaps",
         Security::StartTls | Security::Plain => "ldap",
     };
-    server.arg(format!("{scheme}://{at}"));
-    let started = Running::start(server, &folder.join("log"), at).await;
-    started.unwrap_or_else(|says| panic!("{says}"))
+    server.arg(format!("{scheme}://{address}"));
+    let started = ServerProcess::start(server, &folder.join("log"), address).await;
+    started.unwrap_or_else(|output| panic!("{output}"))
 }
 
-pub(crate) fn free() -> SocketAddr {
-    let listener = TcpListener::bind((own_address(), 0)).unwrap();
+pub(crate) fn free_address() -> SocketAddr {
+    let listener = TcpListener::bind((unique_loopback_address(), 0)).unwrap();
     listener.local_addr().unwrap()
 }
 
-async fn signs_in(directory: &Directory, user: &str, password: &str) -> bool {
-    let answer = directory.sign_in(user, &secret(password)).await.unwrap();
-    matches!(answer, SignIn::Accepted(..))
+async fn can_authenticate(directory: &Directory, user: &str, password: &str) -> bool {
+    let response = directory
+        .authenticate(user, &secret(password))
+        .await
+        .unwrap();
+    matches!(response, AuthenticationResult::Accepted(..))
 }
 
 #[tokio::test]
-async fn whoever_knows_the_old_password_gets_a_new_one() {
+async fn password_change_follows_the_password_policy() {
     let folder = tempfile::tempdir().unwrap();
-    let at = free();
-    let tls = identity(folder.path(), at.ip());
-    let _server = start(folder.path(), (at, Security::Tls), "=xw").await;
-    let mut reached = settings(at, Security::Tls, &tls);
-    reached.place.bases = vec![SUFFIX.to_owned()];
-    reached.account = account(&format!("cn=castor,{SUFFIX}"));
-    let directory = Directory::new(reached);
+    let address = free_address();
+    let tls = issue_certificate(folder.path(), address.ip());
+    let _server = start_openldap(folder.path(), (address, Security::Tls), "=xw").await;
+    let mut ldap_settings = settings(address, Security::Tls, &tls);
+    ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
+    ldap_settings.account = account(&format!("cn=castor,{SUFFIX}"));
+    let directory = Directory::new(ldap_settings);
 
-    let not_good = NewPassword::NotGood;
+    let rejected_for = PasswordChangeResult::PolicyViolation;
     for (user, new, expected) in [
-        ("ada", "", not_good(Weakness::TooShort)),
-        ("ada", "Quick\0Zebra", not_good(Weakness::TooSimple)),
-        ("ada", "short", not_good(Weakness::TooShort)),
-        ("ada", OLD, not_good(Weakness::UsedBefore)),
-        ("ada", NEW, NewPassword::Taken),
+        ("ada", "", rejected_for(PasswordViolation::TooShort)),
+        (
+            "ada",
+            "Quick\0Zebra",
+            rejected_for(PasswordViolation::TooSimple),
+        ),
+        ("ada", "short", rejected_for(PasswordViolation::TooShort)),
+        (
+            "ada",
+            OLD_PASSWORD,
+            rejected_for(PasswordViolation::UsedBefore),
+        ),
+        ("ada", NEW_PASSWORD, PasswordChangeResult::Changed),
         // Expired: the account that searches changes the password, under the same rules.
-        ("eva", "short", not_good(Weakness::TooShort)),
-        ("eva", NEW, NewPassword::Taken),
-        ("mia", NEW, NewPassword::Taken),
-        ("lou", NEW, NewPassword::Refused),
-        ("nobody", NEW, NewPassword::Refused),
-        ("*", NEW, NewPassword::Refused),
+        ("eva", "short", rejected_for(PasswordViolation::TooShort)),
+        ("eva", NEW_PASSWORD, PasswordChangeResult::Changed),
+        ("mia", NEW_PASSWORD, PasswordChangeResult::Changed),
+        (
+            "lou",
+            NEW_PASSWORD,
+            PasswordChangeResult::InvalidCredentials,
+        ),
+        (
+            "nobody",
+            NEW_PASSWORD,
+            PasswordChangeResult::InvalidCredentials,
+        ),
+        ("*", NEW_PASSWORD, PasswordChangeResult::InvalidCredentials),
     ] {
-        assert_eq!(change(&directory, user, OLD, new).await, expected, "{user}");
+        assert_eq!(
+            change_password(&directory, user, OLD_PASSWORD, new).await,
+            expected,
+            "{user}"
+        );
     }
     for user in ["ada", "eva", "mia"] {
-        assert!(signs_in(&directory, user, NEW).await, "{user}");
-        assert!(!signs_in(&directory, user, OLD).await, "{user}");
+        assert!(
+            can_authenticate(&directory, user, NEW_PASSWORD).await,
+            "{user}"
+        );
+        assert!(
+            !can_authenticate(&directory, user, OLD_PASSWORD).await,
+            "{user}"
+        );
     }
     assert_eq!(
-        change(&directory, "sam", OLD, NEW).await,
-        NewPassword::Taken
+        change_password(&directory, "sam", OLD_PASSWORD, NEW_PASSWORD).await,
+        PasswordChangeResult::Changed
     );
-    let again = change(&directory, "sam", NEW, "Quick-Zebra-78").await;
-    assert_eq!(again, not_good(Weakness::TooYoung));
-    let NewPassword::NotHere(says) = change(&directory, "fay", OLD, NEW).await else {
+    let again = change_password(&directory, "sam", NEW_PASSWORD, "Quick-Zebra-78").await;
+    assert_eq!(again, rejected_for(PasswordViolation::TooYoung));
+    let PasswordChangeResult::NotPermitted(output) =
+        change_password(&directory, "fay", OLD_PASSWORD, NEW_PASSWORD).await
+    else {
         panic!("the policy forbids it");
     };
-    assert!(says.starts_with("code 50"), "{says}");
+    assert!(output.starts_with("code 50"), "{output}");
 }
 
 #[tokio::test]
-async fn a_wrong_old_password_counts_once() {
+async fn wrong_old_password_causes_one_failed_bind() {
     let folder = tempfile::tempdir().unwrap();
-    let at = free();
-    let tls = identity(folder.path(), at.ip());
+    let address = free_address();
+    let tls = issue_certificate(folder.path(), address.ip());
     // Two wrong passwords lock an account here.
-    let _server = start(folder.path(), (at, Security::Tls), "=xw").await;
-    let mut reached = settings(at, Security::Tls, &tls);
-    reached.place.bases = vec![SUFFIX.to_owned()];
-    reached.account = account(&format!("cn=castor,{SUFFIX}"));
-    let directory = Directory::new(reached);
+    let _server = start_openldap(folder.path(), (address, Security::Tls), "=xw").await;
+    let mut ldap_settings = settings(address, Security::Tls, &tls);
+    ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
+    ldap_settings.account = account(&format!("cn=castor,{SUFFIX}"));
+    let directory = Directory::new(ldap_settings);
     for user in ["ada", "eva"] {
-        let changed = change(&directory, user, "wrong", NEW).await;
-        assert_eq!(changed, NewPassword::Refused, "{user}");
+        let changed = change_password(&directory, user, "wrong", NEW_PASSWORD).await;
+        assert_eq!(changed, PasswordChangeResult::InvalidCredentials, "{user}");
         assert_eq!(
-            change(&directory, user, OLD, NEW).await,
-            NewPassword::Taken,
+            change_password(&directory, user, OLD_PASSWORD, NEW_PASSWORD).await,
+            PasswordChangeResult::Changed,
             "{user}"
         );
     }
 }
 
 #[tokio::test]
-async fn without_rights_of_the_account_people_change_what_they_can_sign_in_with() {
+async fn only_expired_passwords_need_the_search_account() {
     let folder = tempfile::tempdir().unwrap();
-    let at = free();
-    let tls = identity(folder.path(), at.ip());
-    let _server = start(folder.path(), (at, Security::Tls), "none").await;
-    let reached = || {
-        let mut reached = settings(at, Security::Tls, &tls);
-        reached.place.bases = vec![SUFFIX.to_owned()];
-        reached
+    let address = free_address();
+    let tls = issue_certificate(folder.path(), address.ip());
+    let _server = start_openldap(folder.path(), (address, Security::Tls), "none").await;
+    let ldap_settings = || {
+        let mut ldap_settings = settings(address, Security::Tls, &tls);
+        ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
+        ldap_settings
     };
-    let mut searching = reached();
+    let mut searching = ldap_settings();
     searching.account = account(&format!("cn=castor,{SUFFIX}"));
-    let mut direct = reached();
-    direct.direct = Some(dn::Template::parse(&format!("uid={{user}},{SUFFIX}")).unwrap());
+    let mut direct_bind = ldap_settings();
+    direct_bind.direct_bind = Some(dn::Template::parse(&format!("uid={{user}},{SUFFIX}")).unwrap());
     // Valid, to be changed, and expired with some sign-ins left.
     for (settings, users) in [
         (searching, &["ada", "mia", "gil"][..]),
-        (direct, &["bob", "sue"]),
+        (direct_bind, &["bob", "sue"]),
     ] {
         let directory = Directory::new(settings);
         for user in users {
-            let changed = change(&directory, user, OLD, NEW).await;
-            assert_eq!(changed, NewPassword::Taken, "{user}");
+            let changed = change_password(&directory, user, OLD_PASSWORD, NEW_PASSWORD).await;
+            assert_eq!(changed, PasswordChangeResult::Changed, "{user}");
         }
-        let expired = change(&directory, "eva", OLD, NEW).await;
-        assert!(matches!(expired, NewPassword::NotHere(_)), "{expired:?}");
+        let expired = change_password(&directory, "eva", OLD_PASSWORD, NEW_PASSWORD).await;
+        assert!(
+            matches!(expired, PasswordChangeResult::NotPermitted(_)),
+            "{expired:?}"
+        );
     }
 }

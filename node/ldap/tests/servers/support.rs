@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_ldap::{
-    Account, Directory, Limits, NewPassword, PoolSettings, Scope, SearchBase, Security, Server,
-    Settings, filter,
+    ConnectionLimits, Directory, DirectorySettings, PasswordChangeResult, PoolSettings, Scope,
+    SearchAccount, Security, Server, UserSearch, filter,
 };
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::crypto::aws_lc_rs;
@@ -20,31 +20,31 @@ use tokio::net::TcpStream;
 use zeroize::Zeroizing;
 
 /// Longest time for a server to start or to stop.
-const SOON: Duration = Duration::from_secs(30);
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The initial password of every person.
-pub(crate) const OLD: &str = "Secret-People-1";
+pub(crate) const OLD_PASSWORD: &str = "Secret-People-1";
 /// Another password that every directory here accepts.
-pub(crate) const NEW: &str = "Quick-Zebra-77";
+pub(crate) const NEW_PASSWORD: &str = "Quick-Zebra-77";
 
 pub(crate) fn secret(text: &str) -> Zeroizing<String> {
     Zeroizing::new(text.to_owned())
 }
 
 /// An address of this machine that no other test uses.
-pub(crate) fn own_address() -> IpAddr {
+pub(crate) fn unique_loopback_address() -> IpAddr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     IpAddr::from([127, 64 | high, middle, low])
 }
 
 /// Writes `cert.pem` and `key.pem` for an address, and returns TLS settings that trust their
 /// authority.
-pub(crate) fn identity(folder: &Path, address: IpAddr) -> Arc<ClientConfig> {
-    let authority_key = KeyPair::generate().unwrap();
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let certificate = authority.self_signed(&authority_key).unwrap();
-    let issuer = Issuer::new(authority, authority_key);
+pub(crate) fn issue_certificate(folder: &Path, address: IpAddr) -> Arc<ClientConfig> {
+    let ca_key = KeyPair::generate().unwrap();
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let certificate = ca.self_signed(&ca_key).unwrap();
+    let issuer = Issuer::new(ca, ca_key);
     let key = KeyPair::generate().unwrap();
     let own = CertificateParams::new([address.to_string()]).unwrap();
     let own = own.signed_by(&key, &issuer).unwrap();
@@ -68,14 +68,14 @@ fn write_private(path: &Path, text: &str) {
 }
 
 /// The process of a server, with its output in `log`.
-pub(crate) struct Running(Child);
+pub(crate) struct ServerProcess(Child);
 
-impl Running {
+impl ServerProcess {
     /// Starts it and waits until it listens; returns its output when it does not.
     pub(crate) async fn start(
         mut command: Command,
         log: &Path,
-        at: SocketAddr,
+        address: SocketAddr,
     ) -> Result<Self, String> {
         let out = File::create(log).unwrap();
         let child = command
@@ -88,7 +88,7 @@ impl Running {
             .unwrap();
         let mut running = Self(child);
         let listens = async {
-            while TcpStream::connect(at).await.is_err() {
+            while TcpStream::connect(address).await.is_err() {
                 if running.0.try_wait().unwrap().is_some() {
                     return false;
                 }
@@ -96,7 +96,7 @@ impl Running {
             }
             true
         };
-        match tokio::time::timeout(SOON, listens).await {
+        match tokio::time::timeout(PROCESS_TIMEOUT, listens).await {
             Ok(true) => Ok(running),
             Ok(false) | Err(_) => Err(fs::read_to_string(log).unwrap()),
         }
@@ -116,7 +116,9 @@ impl Running {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(SOON, stopped).await.unwrap();
+        tokio::time::timeout(PROCESS_TIMEOUT, stopped)
+            .await
+            .unwrap();
     }
 
     /// Sends a signal to all processes that it has started.
@@ -128,7 +130,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         self.signal("TERM");
         // A process that was stopped by a test takes the first signal only then.
@@ -138,40 +140,49 @@ impl Drop for Running {
 }
 
 /// The settings with which a test reaches a directory; the others have their usual values.
-pub(crate) fn settings(at: SocketAddr, security: Security, tls: &Arc<ClientConfig>) -> Settings {
-    Settings {
+pub(crate) fn settings(
+    address: SocketAddr,
+    security: Security,
+    tls: &Arc<ClientConfig>,
+) -> DirectorySettings {
+    DirectorySettings {
         servers: vec![Server {
-            host: at.ip().to_string(),
-            port: at.port(),
+            host: address.ip().to_string(),
+            port: address.port(),
             security,
         }],
         tls: Arc::clone(tls),
-        limits: Limits::default(),
+        limits: ConnectionLimits::default(),
         account: None,
-        place: SearchBase {
+        user_search: UserSearch {
             bases: Vec::new(),
             scope: Scope::Subtree,
             filter: filter::Template::parse("(uid={user})").unwrap(),
-            is_alike: str::eq_ignore_ascii_case,
+            names_match: str::eq_ignore_ascii_case,
         },
-        direct: None,
+        direct_bind: None,
         attributes: vec!["mail".to_owned()],
         groups: None,
-        searches: PoolSettings::default(),
-        binds: PoolSettings::default(),
+        search_pool: PoolSettings::default(),
+        bind_pool: PoolSettings::default(),
     }
 }
 
 /// The account that searches.
-pub(crate) fn account(name: &str) -> Option<Account> {
-    Some(Account {
+pub(crate) fn account(name: &str) -> Option<SearchAccount> {
+    Some(SearchAccount {
         dn: name.to_owned(),
-        password: secret(OLD),
+        password: secret(OLD_PASSWORD),
     })
 }
 
 /// Changes the password of a person.
-pub(crate) async fn change(directory: &Directory, user: &str, old: &str, new: &str) -> NewPassword {
+pub(crate) async fn change_password(
+    directory: &Directory,
+    user: &str,
+    old: &str,
+    new: &str,
+) -> PasswordChangeResult {
     let (old, new) = (secret(old), secret(new));
     directory.change_password(user, &old, &new).await.unwrap()
 }

@@ -9,8 +9,8 @@ use castor_authn::attributes::IncompleteSource;
 use castor_authn::credential::{CredentialError, PASSWORD_MAX};
 use castor_authn::throttle::Attempt;
 use castor_authn::{
-    AccountDetails, Admitted, Credential, Decision, NewPassword, Notice, Rejection, Throttled,
-    Weakness,
+    AccountDetails, Admitted, Credential, Decision, ExpiryWarning, NewPassword, PasswordViolation,
+    Rejection, Throttled,
 };
 use castor_ops::audit::{Action, Reason, Why};
 use castor_user::{Account, AccountId, User};
@@ -28,7 +28,7 @@ pub(crate) enum CredentialResult {
         /// Name of the handler that accepted them.
         handler: &'static str,
         /// A notice about the person's password.
-        notice: Option<Notice>,
+        notice: Option<ExpiryWarning>,
         start: LoginStart,
     },
     /// No handler accepts the credentials, or they are malformed.
@@ -313,15 +313,15 @@ pub(super) fn reason_of(rejection: Rejection) -> Reason {
 }
 
 /// Problems with a new password that can be found without a handler.
-fn weakness_of(old: &str, new: &str) -> Option<Weakness> {
+fn weakness_of(old: &str, new: &str) -> Option<PasswordViolation> {
     if new.is_empty() {
-        Some(Weakness::TooShort)
+        Some(PasswordViolation::TooShort)
     } else if new.len() > PASSWORD_MAX {
-        Some(Weakness::TooLong)
+        Some(PasswordViolation::TooLong)
     } else if new == old {
-        Some(Weakness::UsedBefore)
+        Some(PasswordViolation::UsedBefore)
     } else if new.chars().any(char::is_control) {
-        Some(Weakness::TooSimple)
+        Some(PasswordViolation::TooSimple)
     } else {
         None
     }

@@ -15,7 +15,7 @@ use crate::sign_in::gate::{
 use crate::sign_in::request::{RequestContext, set_cookie};
 use crate::sign_in::target::Target;
 use crate::slo::{Reason, SessionEnd};
-use castor_authn::Notice;
+use castor_authn::ExpiryWarning;
 use castor_cluster::tickets::{Earlier, Found, Session, keep_begin};
 use castor_ops::audit::Action;
 use castor_user::User;
@@ -84,17 +84,18 @@ impl Authenticated {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum PageBefore {
     /// The password ends soon.
-    Password(#[serde(with = "StoredNotice")] Notice),
+    Password(#[serde(with = "StoredExpiryWarning")] ExpiryWarning),
     /// The second factor needs attention.
     Factor(FactorNotice),
 }
 
 /// The LDAP client has no serde.
 #[derive(Serialize, Deserialize)]
-#[serde(remote = "Notice")]
-enum StoredNotice {
+#[serde(remote = "ExpiryWarning")]
+enum StoredExpiryWarning {
     ExpiresIn(u64),
-    LastTimes(u64),
+    #[serde(rename = "LastTimes")]
+    GraceLogins(u64),
 }
 
 const OFFER: PageBefore = PageBefore::Factor(FactorNotice::Passkey);
@@ -339,7 +340,12 @@ impl RequestContext<'_> {
 
     /// Shows a notice after the sign-in that the password expires soon. Not for an application that requires fresh
     /// credentials, because the user would have to type them again.
-    fn tell_of_expiry(&self, asked: &LoginRequest, notice: Notice, can_change: bool) -> Response {
+    fn tell_of_expiry(
+        &self,
+        asked: &LoginRequest,
+        notice: ExpiryWarning,
+        can_change: bool,
+    ) -> Response {
         let Some(execution) = self.sealed(&asked.flow) else {
             return self.error(ErrorKind::Request);
         };
@@ -401,10 +407,12 @@ fn without_session(authenticated_at: WallMs) -> Earlier {
     }
 }
 
-fn end_of(notice: Notice) -> PasswordEnd {
+fn end_of(notice: ExpiryWarning) -> PasswordEnd {
     match notice {
-        Notice::ExpiresIn(0) => PasswordEnd::Over,
-        Notice::ExpiresIn(seconds) => PasswordEnd::Days(seconds.div_ceil(24 * 60 * 60).max(1)),
-        Notice::LastTimes(times) => PasswordEnd::Times(times),
+        ExpiryWarning::ExpiresIn(0) => PasswordEnd::Over,
+        ExpiryWarning::ExpiresIn(seconds) => {
+            PasswordEnd::Days(seconds.div_ceil(24 * 60 * 60).max(1))
+        }
+        ExpiryWarning::GraceLogins(times) => PasswordEnd::Times(times),
     }
 }

@@ -12,7 +12,7 @@ use super::let_in::{Authenticated, Wishes};
 use crate::sign_in::credentials::CredentialResult;
 use crate::sign_in::gate::{LoginStart, Revocation, find_revocation};
 use crate::sign_in::request::{RequestContext, set_cookie, set_retry_after};
-use castor_authn::{NewPassword, Throttled, Weakness};
+use castor_authn::{NewPassword, PasswordViolation, Throttled};
 use castor_web::cookies;
 use castor_web::flow::FlowState;
 use castor_web::headers::Needs;
@@ -209,12 +209,12 @@ impl RequestContext<'_> {
     }
 }
 
-fn not_taken(weakness: Weakness) -> NotTaken {
+fn not_taken(weakness: PasswordViolation) -> NotTaken {
     match weakness {
-        Weakness::TooShort => NotTaken::TooShort,
-        Weakness::TooLong => NotTaken::TooLong,
-        Weakness::UsedBefore => NotTaken::UsedBefore,
-        Weakness::TooYoung => NotTaken::TooYoung,
-        Weakness::TooSimple => NotTaken::TooSimple,
+        PasswordViolation::TooShort => NotTaken::TooShort,
+        PasswordViolation::TooLong => NotTaken::TooLong,
+        PasswordViolation::UsedBefore => NotTaken::UsedBefore,
+        PasswordViolation::TooYoung => NotTaken::TooYoung,
+        PasswordViolation::TooSimple => NotTaken::TooSimple,
     }
 }

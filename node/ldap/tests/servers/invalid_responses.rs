@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::support::{account, settings};
-use castor_ldap::{Directory, Error, Limits, Lookup, Security, Settings};
+use castor_ldap::{
+    ConnectionLimits, Directory, DirectorySettings, LdapError, Security, UserLookup,
+};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -14,13 +16,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 /// Time for one answer.
-const SOON: Duration = Duration::from_millis(300);
+const OPERATION_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A server that answers the second message, which is the first search, with what `says` returns until that
 /// ends.
-async fn start(says: impl Fn(usize) -> Option<Vec<u8>> + Send + Copy + 'static) -> SocketAddr {
+async fn start_mock_server(
+    respond: impl Fn(usize) -> Option<Vec<u8>> + Send + Copy + 'static,
+) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let at = listener.local_addr().unwrap();
+    let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
@@ -29,12 +33,12 @@ async fn start(says: impl Fn(usize) -> Option<Vec<u8>> + Send + Copy + 'static) 
                     return;
                 }
                 // Accepts the account that searches.
-                let welcome = [0x30, 12, 2, 1, 1, 0x61, 7, 10, 1, 0, 4, 0, 4, 0];
-                if stream.write_all(&welcome).await.is_err() {
+                let bind_response = [0x30, 12, 2, 1, 1, 0x61, 7, 10, 1, 0, 4, 0, 4, 0];
+                if stream.write_all(&bind_response).await.is_err() {
                     return;
                 }
                 drop(stream.read(&mut request).await);
-                for part in (0..).map_while(says) {
+                for part in (0..).map_while(respond) {
                     if stream.write_all(&part).await.is_err() {
                         return;
                     }
@@ -44,10 +48,10 @@ async fn start(says: impl Fn(usize) -> Option<Vec<u8>> + Send + Copy + 'static) 
             });
         }
     });
-    at
+    address
 }
 
-fn trusting_nobody() -> ClientConfig {
+fn tls_without_roots() -> ClientConfig {
     ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -55,24 +59,27 @@ fn trusting_nobody() -> ClientConfig {
         .with_no_client_auth()
 }
 
-async fn look_up(at: SocketAddr) -> Result<Lookup, Error> {
-    let mut settings = settings(at, Security::Plain, &trusting_nobody().into());
-    settings.place.bases.push("dc=example".to_owned());
+async fn look_up(address: SocketAddr) -> Result<UserLookup, LdapError> {
+    let mut settings = settings(address, Security::Plain, &tls_without_roots().into());
+    settings.user_search.bases.push("dc=example".to_owned());
     settings.account = account("cn=castor");
-    ask(settings).await
+    look_up_with(settings).await
 }
 
-async fn ask(mut settings: Settings) -> Result<Lookup, Error> {
-    settings.limits = Limits {
-        answer: SOON,
-        ..Limits::default()
+async fn look_up_with(mut settings: DirectorySettings) -> Result<UserLookup, LdapError> {
+    settings.limits = ConnectionLimits {
+        operation_timeout: OPERATION_TIMEOUT,
+        ..ConnectionLimits::default()
     };
-    let looked = Directory::new(settings).look_up("ada").await;
+    let result = Directory::new(settings).look_up("ada").await;
     // The error contains nothing about the account.
-    if let Err(error) = &looked {
-        assert!(!error.to_string().contains(crate::support::OLD), "{error}");
+    if let Err(error) = &result {
+        assert!(
+            !error.to_string().contains(crate::support::OLD_PASSWORD),
+            "{error}"
+        );
     }
-    looked
+    result
 }
 
 /// An entry in a search result, with the DN and the name `uid=NAME`.
@@ -82,101 +89,109 @@ fn entry(name: &str) -> Vec<u8> {
 
 fn entry_with_attribute(message_id: u8, attribute: &str, name: &str) -> Vec<u8> {
     let text = |text: &str| [&[4, text.len() as u8], text.as_bytes()].concat();
-    let nested = |tag: u8, inside: Vec<u8>| [vec![tag, inside.len() as u8], inside].concat();
+    let nested = |tag: u8, contents: Vec<u8>| [vec![tag, contents.len() as u8], contents].concat();
     let attribute = nested(0x30, [text(attribute), nested(0x31, text(name))].concat());
     let body = [text(&format!("uid={name}")), nested(0x30, attribute)].concat();
     nested(0x30, [vec![2, 1, message_id], nested(0x64, body)].concat())
 }
 
 /// The end of a search.
-const DONE: [u8; 14] = [0x30, 12, 2, 1, 2, 0x65, 7, 10, 1, 0, 4, 0, 4, 0];
+const SEARCH_DONE: [u8; 14] = [0x30, 12, 2, 1, 2, 0x65, 7, 10, 1, 0, 4, 0, 4, 0];
 
 #[tokio::test]
-async fn what_is_no_answer_is_refused_in_time() {
-    for (what, at) in [
+async fn invalid_responses_fail_within_the_timeout() {
+    for (case, address) in [
         (
             "garbage",
-            start(|part| (part == 0).then(|| vec![0x41; 64])).await,
+            start_mock_server(|part| (part == 0).then(|| vec![0x41; 64])).await,
         ),
         (
             "two gigabytes, it says",
-            start(|part| (part == 0).then(|| vec![0x30, 0x84, 0x7f, 0xff, 0xff, 0xff])).await,
+            start_mock_server(|part| (part == 0).then(|| vec![0x30, 0x84, 0x7f, 0xff, 0xff, 0xff]))
+                .await,
         ),
         (
             "deeper and deeper",
-            start(|part| (part == 0).then(|| [0x30, 0x80].repeat(2_000))).await,
+            start_mock_server(|part| (part == 0).then(|| [0x30, 0x80].repeat(2_000))).await,
         ),
-        ("entries without end", start(|_| Some(entry("ada"))).await),
+        (
+            "entries without end",
+            start_mock_server(|_| Some(entry("ada"))).await,
+        ),
         (
             "half an entry",
-            start(|part| (part == 0).then(|| entry("ada")[..9].to_vec())).await,
+            start_mock_server(|part| (part == 0).then(|| entry("ada")[..9].to_vec())).await,
         ),
-        ("silence", start(|_| None).await),
+        ("silence", start_mock_server(|_| None).await),
     ] {
-        let answer = tokio::time::timeout(10 * SOON, look_up(at)).await;
-        match answer.unwrap_or_else(|_| panic!("{what} holds it up")) {
+        let response = tokio::time::timeout(10 * OPERATION_TIMEOUT, look_up(address)).await;
+        match response.unwrap_or_else(|_| panic!("{case} holds it up")) {
             // Two entries are enough to know that the name is not unique.
-            Ok(Lookup::Several) if what == "entries without end" => {}
+            Ok(UserLookup::Ambiguous) if case == "entries without end" => {}
             Err(error) => assert!(
-                error.to_string().contains(&at.to_string()),
-                "{what}: {error}"
+                error.to_string().contains(&address.to_string()),
+                "{case}: {error}"
             ),
-            other => panic!("{what}: {other:?}"),
+            other => panic!("{case}: {other:?}"),
         }
     }
 }
 
 #[tokio::test]
-async fn the_entry_of_somebody_else_is_refused() {
-    let answer = |name: &'static str| {
+async fn entry_of_another_user_is_refused() {
+    let response = |name: &'static str| {
         move |part| match part {
             0 => Some(entry(name)),
-            1 => Some(DONE.to_vec()),
+            1 => Some(SEARCH_DONE.to_vec()),
             _ => None,
         }
     };
-    let found = look_up(start(answer("Ada")).await).await.unwrap();
-    assert!(matches!(found, Lookup::Found(_)), "{found:?}");
-    let error = look_up(start(answer("eva")).await).await.unwrap_err();
+    let found = look_up(start_mock_server(response("Ada")).await)
+        .await
+        .unwrap();
+    assert!(matches!(found, UserLookup::Found(_)), "{found:?}");
+    let error = look_up(start_mock_server(response("eva")).await)
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("another user"), "{error}");
 }
 
 #[tokio::test]
-async fn certificates_that_ended_or_name_another_host_are_refused() {
-    for (name, ends) in [("127.0.0.1", 2020), ("other.example.edu", 2100)] {
+async fn expired_certificate_or_wrong_host_name_is_refused() {
+    for (name, expiry_year) in [("127.0.0.1", 2020), ("other.example.edu", 2100)] {
         let key = KeyPair::generate().unwrap();
-        let mut own = CertificateParams::new([name.to_owned()]).unwrap();
-        own.not_before = date_time_ymd(2019, 1, 1);
-        own.not_after = date_time_ymd(ends, 1, 1);
-        let own = own.self_signed(&key).unwrap();
+        let mut certificate = CertificateParams::new([name.to_owned()]).unwrap();
+        certificate.not_before = date_time_ymd(2019, 1, 1);
+        certificate.not_after = date_time_ymd(expiry_year, 1, 1);
+        let certificate = certificate.self_signed(&key).unwrap();
         let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
         let server = ServerConfig::builder_with_provider(aws_lc_rs::default_provider().into())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
-            .with_single_cert(vec![own.der().clone()], key)
+            .with_single_cert(vec![certificate.der().clone()], key)
             .unwrap();
         let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(server));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let at = listener.local_addr().unwrap();
+        let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 drop(acceptor.accept(stream).await);
             }
         });
         let mut roots = RootCertStore::empty();
-        roots.add(own.der().clone()).unwrap();
+        roots.add(certificate.der().clone()).unwrap();
         let tls = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let error = ask(settings(at, Security::Tls, &tls.into()))
+        let error = look_up_with(settings(address, Security::Tls, &tls.into()))
             .await
             .unwrap_err();
         assert!(
-            matches!(error, Error::Tls { .. }),
-            "{name} until {ends}: {error}"
+            matches!(error, LdapError::Tls { .. }),
+            "{name} until {expiry_year}: {error}"
         );
     }
 }
@@ -201,19 +216,19 @@ async fn truncated_ranged_attribute_fails_the_lookup() {
                 next_range
             };
             let entry = range.map(|range| entry_with_attribute(message_id, range, "ada"));
-            let mut done = DONE.to_vec();
+            let mut done = SEARCH_DONE.to_vec();
             done[4] = message_id;
             Some([entry.unwrap_or_default(), done].concat())
         };
         let mut settings = settings(
-            start(respond).await,
+            start_mock_server(respond).await,
             Security::Plain,
-            &trusting_nobody().into(),
+            &tls_without_roots().into(),
         );
-        settings.place.bases.push("dc=example".to_owned());
+        settings.user_search.bases.push("dc=example".to_owned());
         settings.account = account("cn=castor");
         match Directory::new(settings).look_up("ada").await {
-            Ok(Lookup::Found(user)) if is_complete => {
+            Ok(UserLookup::Found(user)) if is_complete => {
                 assert_eq!(user.entry.values("memberOf").len(), 2)
             }
             Err(error) if !is_complete => {

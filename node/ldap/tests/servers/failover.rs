@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use castor_ldap::{Directory, Error, Security, Server, SignIn};
+use castor_ldap::{AuthenticationResult, Directory, LdapError, Security, Server};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
-use crate::password::{SUFFIX, free, start};
-use crate::support::{OLD, account, identity, secret, settings};
+use crate::password::{SUFFIX, free_address, start_openldap};
+use crate::support::{OLD_PASSWORD, account, issue_certificate, secret, settings};
 
 /// Time for one answer.
-const ANSWER: Duration = Duration::from_secs(2);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-async fn sign_in(directory: &Directory) -> Result<SignIn, Error> {
-    directory.sign_in("ada", &secret(OLD)).await
+async fn authenticate(directory: &Directory) -> Result<AuthenticationResult, LdapError> {
+    directory.authenticate("ada", &secret(OLD_PASSWORD)).await
 }
 
 #[tokio::test]
@@ -26,45 +26,48 @@ async fn sign_in(directory: &Directory) -> Result<SignIn, Error> {
     clippy::disallowed_methods,
     reason = "tells which logins ran into the time-out"
 )]
-async fn nobody_is_sent_away_when_the_first_of_two_servers_hangs() {
+async fn logins_fail_over_when_the_first_server_hangs() {
     for security in [Security::Tls, Security::StartTls] {
         let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (first, second) = (free(), free());
-        let tls = identity(one.path(), first.ip());
+        let (first, second) = (free_address(), free_address());
+        let tls = issue_certificate(one.path(), first.ip());
         for file in ["cert.pem", "key.pem"] {
             std::fs::copy(one.path().join(file), two.path().join(file)).unwrap();
         }
-        let first_server = start(one.path(), (first, security), "=xw").await;
-        let _second_server = start(two.path(), (second, security), "=xw").await;
-        let mut reached = settings(first, security, &tls);
-        reached.servers.push(Server {
+        let first_server = start_openldap(one.path(), (first, security), "=xw").await;
+        let _second_server = start_openldap(two.path(), (second, security), "=xw").await;
+        let mut ldap_settings = settings(first, security, &tls);
+        ldap_settings.servers.push(Server {
             port: second.port(),
-            ..reached.servers[0].clone()
+            ..ldap_settings.servers[0].clone()
         });
-        reached.place.bases = vec![SUFFIX.to_owned()];
-        reached.account = account(&format!("cn=castor,{SUFFIX}"));
-        reached.limits.answer = ANSWER;
-        let directory = Directory::new(reached);
+        ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
+        ldap_settings.account = account(&format!("cn=castor,{SUFFIX}"));
+        ldap_settings.limits.operation_timeout = OPERATION_TIMEOUT;
+        let directory = Directory::new(ldap_settings);
 
         // Eight people at the same time leave eight connections of each kind.
-        let together = (0..8).map(|_| {
+        let logins = (0..8).map(|_| {
             let directory = directory.clone();
-            tokio::spawn(async move { sign_in(&directory).await })
+            tokio::spawn(async move { authenticate(&directory).await })
         });
-        for one in together.collect::<Vec<_>>() {
-            let answer = one.await.unwrap();
-            assert!(matches!(answer, Ok(SignIn::Accepted(..))), "{answer:?}");
+        for one in logins.collect::<Vec<_>>() {
+            let response = one.await.unwrap();
+            assert!(
+                matches!(response, Ok(AuthenticationResult::Accepted(..))),
+                "{response:?}"
+            );
         }
         first_server.freeze().await;
         let mut delayed = 0;
         for number in 0..7 {
             let started = Instant::now();
-            let answer = sign_in(&directory).await;
+            let response = authenticate(&directory).await;
             assert!(
-                matches!(answer, Ok(SignIn::Accepted(..))),
-                "{number}: {answer:?}"
+                matches!(response, Ok(AuthenticationResult::Accepted(..))),
+                "{number}: {response:?}"
             );
-            delayed += usize::from(started.elapsed() >= ANSWER);
+            delayed += usize::from(started.elapsed() >= OPERATION_TIMEOUT);
         }
         assert!(delayed <= 1, "{security:?}: {delayed} logins timed out");
     }
@@ -72,9 +75,9 @@ async fn nobody_is_sent_away_when_the_first_of_two_servers_hangs() {
 
 /// A server that finds `ada` for everybody, lets the account that searches in, and leaves all other binds without an
 /// answer; counts these.
-async fn mute_about_passwords(binds: &Arc<AtomicUsize>) -> SocketAddr {
+async fn start_server_that_ignores_user_binds(binds: &Arc<AtomicUsize>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let at = listener.local_addr().unwrap();
+    let address = listener.local_addr().unwrap();
     let binds = Arc::clone(binds);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
@@ -88,7 +91,7 @@ async fn mute_about_passwords(binds: &Arc<AtomicUsize>) -> SocketAddr {
                     let (number, kind) = (request[start + 2], request[start + 3]);
                     let end = |kind| [0x30, 12, 2, 1, number, kind, 7, 10, 1, 0, 4, 0, 4, 0];
                     let is_service = request.windows(6).any(|part| part == b"castor");
-                    let answer = match kind {
+                    let response = match kind {
                         0x60 if is_service => end(0x61).to_vec(),
                         0x60 => {
                             binds.fetch_add(1, Ordering::SeqCst);
@@ -101,37 +104,40 @@ async fn mute_about_passwords(binds: &Arc<AtomicUsize>) -> SocketAddr {
                             [&head[..], entry, &end(0x65)].concat()
                         }
                     };
-                    if stream.write_all(&answer).await.is_err() {
+                    if stream.write_all(&response).await.is_err() {
                         return;
                     }
                 }
             });
         }
     });
-    at
+    address
 }
 
 #[tokio::test]
-async fn a_password_without_an_answer_is_not_sent_again() {
+async fn bind_is_not_retried_after_a_timeout() {
     let binds = Arc::new(AtomicUsize::new(0));
     let (first, second) = (
-        mute_about_passwords(&binds).await,
-        mute_about_passwords(&binds).await,
+        start_server_that_ignores_user_binds(&binds).await,
+        start_server_that_ignores_user_binds(&binds).await,
     );
     let folder = tempfile::tempdir().unwrap();
-    let tls = identity(folder.path(), first.ip());
-    let mut reached = settings(first, Security::Plain, &tls);
-    reached.servers.push(Server {
+    let tls = issue_certificate(folder.path(), first.ip());
+    let mut ldap_settings = settings(first, Security::Plain, &tls);
+    ldap_settings.servers.push(Server {
         port: second.port(),
-        ..reached.servers[0].clone()
+        ..ldap_settings.servers[0].clone()
     });
-    reached.account = account("cn=castor");
-    reached.place.bases = vec!["dc=example".to_owned()];
-    reached.limits.answer = ANSWER;
-    let directory = Directory::new(reached);
+    ldap_settings.account = account("cn=castor");
+    ldap_settings.user_search.bases = vec!["dc=example".to_owned()];
+    ldap_settings.limits.operation_timeout = OPERATION_TIMEOUT;
+    let directory = Directory::new(ldap_settings);
     for attempts in 1..=2 {
-        let answer = sign_in(&directory).await;
-        assert!(matches!(answer, Err(Error::Slow { .. })), "{answer:?}");
+        let response = authenticate(&directory).await;
+        assert!(
+            matches!(response, Err(LdapError::OperationTimeout { .. })),
+            "{response:?}"
+        );
         assert_eq!(binds.load(Ordering::SeqCst), attempts);
     }
 }
