@@ -1,6 +1,6 @@
-//! One connection to one server: one operation at a time, each with one deadline for all its steps.
+//! A connection to one LDAP server. It runs one operation at a time, with one deadline for the whole operation.
 //!
-//! When an operation is dropped half-way, the connection counts as busy and is never used again.
+//! A connection whose operation was cancelled is never reused, because its response may still arrive.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -25,18 +25,18 @@ use castor_ldap_syntax::filter::{Template, Values};
 use castor_ldap_syntax::{Security, Server};
 use castor_util::addresses;
 
-/// Limits for what one server can make this process do.
+/// Bounds on the time and memory that a server can consume.
 #[derive(Debug, Clone, Copy)]
 pub struct ConnectionLimits {
-    /// Time for connecting, including encryption.
+    /// Timeout for DNS, TCP and the TLS handshake together.
     pub connect_timeout: Duration,
-    /// Time for one operation, including all its answers.
+    /// Timeout for one operation, including all result pages.
     pub operation_timeout: Duration,
-    /// Size of one message in bytes.
+    /// Maximum size of one message.
     pub max_message_bytes: usize,
-    /// Size of all answers to one operation in bytes.
+    /// Maximum total size of the responses to one operation.
     pub max_response_bytes: usize,
-    /// Entries of one search.
+    /// Maximum number of entries in a search result.
     pub max_entries: usize,
 }
 
@@ -52,35 +52,33 @@ impl Default for ConnectionLimits {
     }
 }
 
-/// Whether a code says that this server cannot serve now.
+/// Whether a result code indicates a problem of the server rather than of the request.
 pub(crate) fn is_server_unavailable(code: u32) -> bool {
     matches!(code, 51 | 52 | 80)
 }
 
-/// The identity that a server assigns to a connection.
+/// The identity that a connection is bound as.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BoundIdentity {
-    /// `dn:…`, or `u:DOMAIN\name` in Active Directory.
+    /// An authorization identity (RFC 4532): `dn:…`, or `u:DOMAIN\name` in Active Directory.
     AuthzId(String),
-    /// Numbers in Active Directory: `objectSid` of the person and of their groups.
+    /// The SIDs of the user and of the user's groups.
     Sids(Vec<Vec<u8>>),
 }
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for T {}
 
-/// A connection.
 pub(crate) struct Connection {
     stream: Box<dyn Stream>,
     server_state: Arc<ServerState>,
     limits: ConnectionLimits,
     message_id: i32,
-    /// Whether no operation is under way.
+    /// False during an operation, and after one that failed or was cancelled.
     is_idle: bool,
-    /// Whether the connection must not be used again: the server has said that it cannot serve now, or still
-    /// sends answers that are not read.
+    /// Set when the server reports that it is unavailable, or when responses remain unread.
     must_close: bool,
-    /// Size of the answers to this operation so far, in bytes.
+    /// Bytes received for the current operation.
     response_bytes: usize,
 }
 
@@ -91,7 +89,7 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Connects, with the encryption that the server's address demands.
+    /// Connects to the first reachable address of the server, and sets up TLS if configured.
     pub(crate) async fn open(
         server_state: &Arc<ServerState>,
         tls: &Arc<ClientConfig>,
@@ -106,7 +104,7 @@ impl Connection {
             let connect = |address| async move {
                 match Self::connect(server_state, address, tls, limits).await {
                     Err(LdapError::Connect { cause, .. }) => Err(io::Error::other(cause)),
-                    // A server that refuses for another reason has answered.
+                    // After any other error the address is reachable, so no further address is tried.
                     opened => Ok(opened),
                 }
             };
@@ -142,8 +140,7 @@ impl Connection {
             Security::Tls => {}
             Security::StartTls => connection.start_tls().await?,
         }
-        // Unencrypted bytes that arrived before must be ignored: they are dropped with the buffer
-        // of the old connection.
+        // Reads are unbuffered, so no plaintext from before the handshake can pass for an encrypted response.
         let tls_error = |cause: String| LdapError::Tls {
             server: server.to_string(),
             cause,
@@ -175,19 +172,17 @@ impl Connection {
         self.message_id
     }
 
-    /// Whether it can be used: no operation is under way, and the server has not closed it.
     pub(crate) fn is_reusable(&mut self) -> bool {
         let mut byte = [0];
         let mut buffer = ReadBuf::new(&mut byte);
         let mut context = Context::from_waker(Waker::noop());
-        // There is no open request, so anything to read means that the server ends the connection.
+        // No request is outstanding, so a readable socket means that the server is closing the connection.
         self.is_idle
             && Pin::new(&mut self.stream)
                 .poll_read(&mut context, &mut buffer)
                 .is_pending()
     }
 
-    /// The server that it leads to.
     pub(crate) fn server(&self) -> &Arc<ServerState> {
         &self.server_state
     }
@@ -224,7 +219,7 @@ impl Connection {
         Ok(done)
     }
 
-    /// Asks for the entry that describes the server itself, to find out whether it answers at all.
+    /// Reads the root DSE to check that the server responds.
     pub(crate) async fn probe(&mut self) -> Result<(), LdapError> {
         let limit = self
             .limits
@@ -240,7 +235,7 @@ impl Connection {
                 Some(end) if is_server_unavailable(end.code) => {
                     Err(this.refusal_error(&end, "the root DSE query"))
                 }
-                // Whatever else the end says, it is an answer.
+                // Even an access error shows that the server is alive.
                 Some(_) => Ok(()),
                 None => {
                     Err(this.invalid_response("the server returned more entries than requested"))
@@ -250,8 +245,8 @@ impl Connection {
         .await
     }
 
-    /// Signs in with a name and a password. The password must not be empty: an empty one means an
-    /// anonymous sign-in, which every server accepts.
+    /// Performs a simple bind. An empty name or password is rejected locally, because servers may accept it as an
+    /// anonymous bind (RFC 4513, section 5.1).
     pub(crate) async fn bind(
         &mut self,
         name: &str,
@@ -274,7 +269,6 @@ impl Connection {
         .await
     }
 
-    /// The same for an account of Castor's own.
     pub(crate) async fn bind_search_account(
         &mut self,
         name: &str,
@@ -285,7 +279,6 @@ impl Connection {
             .map(|_| ())
     }
 
-    /// The identity that the server assigns to this connection.
     pub(crate) async fn who_am_i(&mut self) -> Result<BoundIdentity, LdapError> {
         let outcome = self.run_operation("the whoami request", async |this| {
             let message_id = this.next_message_id();
@@ -293,7 +286,7 @@ impl Connection {
                 .await
         });
         let outcome = outcome.await?;
-        // Samba's Active Directory does not support this request.
+        // Samba does not support this operation.
         if outcome.code == 2 {
             let sids = self.read_token_groups().await?;
             if !sids.is_empty() {
@@ -307,8 +300,7 @@ impl Connection {
         ))
     }
 
-    /// What Active Directory says about the account of this connection: its own number, and those
-    /// of its groups.
+    /// Reads the SIDs of the bound account from the root DSE of Active Directory.
     async fn read_token_groups(&mut self) -> Result<Vec<Vec<u8>>, LdapError> {
         let (everything, groups) = (Template::everything(), ["tokenGroups".to_owned()]);
         let found = self.search(&root_dse_search(&everything, &groups)).await?;
@@ -316,7 +308,7 @@ impl Connection {
         Ok(found.map_or_else(Vec::new, |root| root.values("tokenGroups").to_vec()))
     }
 
-    /// Replaces a value of an entry's attribute. Never repeated, because it may be a password.
+    /// Replaces one value of an attribute. Do not retry it: the value may be a password.
     pub(crate) async fn replace_value(
         &mut self,
         dn: &str,
@@ -332,8 +324,7 @@ impl Connection {
         .await
     }
 
-    /// Changes a password with the extended operation for that: of an entry, or of the account of this
-    /// connection. Never repeated.
+    /// Runs the Password Modify operation for `dn`, or for the bound account. Do not retry it.
     pub(crate) async fn modify_password(
         &mut self,
         dn: Option<&str>,
@@ -348,7 +339,7 @@ impl Connection {
         .await
     }
 
-    /// Finds all entries, page by page.
+    /// Runs a search, and fetches all result pages.
     pub(crate) async fn search(
         &mut self,
         search: &SearchRequest<'_>,
@@ -371,8 +362,8 @@ impl Connection {
                     .await?
                 {
                     Some(outcome) => outcome,
-                    // Samba sends all entries, however few are requested: the rest stays unread, and the connection is not
-                    // used again.
+                    // Samba ignores the size limit. The other entries remain unread, so the connection cannot be
+                    // reused.
                     None if search.size_limit > 0 => {
                         this.must_close = true;
                         return Ok(found);
@@ -382,7 +373,6 @@ impl Connection {
                     }
                 };
                 match outcome.code {
-                    // There are more entries than requested.
                     4 if search.size_limit > 0 && found.len() == max_entries => return Ok(found),
                     _ => drop(this.require_success(outcome.clone(), "a search")?),
                 }
@@ -395,7 +385,7 @@ impl Connection {
         .await
     }
 
-    /// The entries of one answer and its end; no end when there are more than allowed.
+    /// Appends entries to `found` until the search is done. Returns `None` if there are more than `max_entries`.
     async fn read_entries(
         &mut self,
         message_id: i32,
@@ -423,7 +413,6 @@ impl Connection {
         Err(self.refusal_error(&outcome, operation))
     }
 
-    /// The error when a server refuses an operation of Castor's own.
     pub(crate) fn refusal_error(&self, outcome: &LdapResult, operation: &'static str) -> LdapError {
         LdapError::Refused {
             server: self.server_state.server.to_string(),
@@ -470,19 +459,18 @@ impl Connection {
         }
     }
 
-    /// The next message, which must be an answer to this request.
+    /// Reads the next message, which must have this message ID.
     async fn read(&mut self, message_id: i32) -> Result<Response, LdapError> {
         let message = self.read_message().await?;
         match message::decode(&message) {
             Ok((found, response)) if found == i64::from(message_id) => {
-                // The server is busy, unavailable, or has a problem of its own.
                 if matches!(&response, Response::Done(end) if is_server_unavailable(end.code)) {
                     self.must_close = true;
                     self.server_state.record_failure();
                 }
                 Ok(response)
             }
-            // The notice of disconnection has the number 0.
+            // The Notice of Disconnection has message ID 0 (RFC 4511, section 4.4.1).
             Ok((0, Response::Done(notice))) => Err(self.closed_error(&notice.diagnostic)),
             Ok(_) => Err(self.invalid_response("the response is for another request")),
             Err(ber::Malformed) => Err(self.invalid_response("the response is not valid LDAP")),
@@ -511,7 +499,7 @@ impl Connection {
         {
             return Err(self.invalid_response("the response is too large"));
         }
-        // The buffer grows with the bytes that arrive: a length alone does not allocate memory.
+        // The buffer grows as data arrives, so a false length allocates nothing.
         let mut rest = (&mut self.stream).take(length as u64);
         let read = rest.read_to_end(&mut message).await;
         if read.is_err() || message.len() != head + length {
@@ -528,7 +516,6 @@ fn connect_error(server: &Server, cause: &dyn std::fmt::Display) -> LdapError {
     }
 }
 
-/// A search for the entry that describes the server itself.
 fn root_dse_search<'a>(everything: &'a Template, attributes: &'a [String]) -> SearchRequest<'a> {
     SearchRequest {
         base: "",
@@ -549,7 +536,7 @@ mod tests {
 
     use super::*;
 
-    /// A server that answers the first request with these bytes, and then nothing more.
+    /// The mock responds to the first request with `bytes`, and then hangs.
     async fn connect_to_mock(bytes: Vec<u8>) -> Connection {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = Server {
@@ -577,7 +564,7 @@ mod tests {
 
     #[tokio::test]
     async fn connection_is_discarded_when_the_server_ignores_the_size_limit() {
-        // Samba's answer to a search for at most two: one entry without attributes after the other.
+        // Like Samba, the mock returns three entries for a size limit of two.
         let entry = b"\x30\x0d\x02\x01\x01\x64\x08\x04\x04cn=a\x30\0";
         let mut connection = connect_to_mock(entry.repeat(3)).await;
         let search = SearchRequest {

@@ -1,4 +1,4 @@
-//! One directory: finds people, checks their passwords and reads their groups.
+//! User lookup and authentication against one LDAP directory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,7 @@ use castor_ldap_syntax::Server;
 use castor_ldap_syntax::dn;
 use castor_ldap_syntax::filter::{Template, Values};
 
-/// Attributes that identify a person and say whether the account is in use; fetched together with the configured
-/// ones.
+/// Attributes for account identity and state. They are fetched in addition to the configured attributes.
 const STATE_ATTRIBUTES: [&str; 8] = [
     "sAMAccountName",
     "objectSid",
@@ -31,21 +30,21 @@ const STATE_ATTRIBUTES: [&str; 8] = [
     "krbPasswordExpiration",
 ];
 
-/// Where the entries of people are.
+/// The search that finds a user's entry.
 #[derive(Debug, Clone)]
 pub struct UserSearch {
-    /// The entries above them.
+    /// Base DNs, searched in order.
     pub bases: Vec<String>,
-    /// How far below these a search goes.
+    /// The search scope.
     pub scope: Scope,
-    /// The filter that finds a person by name.
+    /// The filter that matches a user name.
     pub filter: Template,
-    /// Whether a directory may treat two names as the same: it ignores case, accents and more.
+    /// Whether a server may consider two names equal. Matching rules ignore case, accents and more.
     pub names_match: fn(&str, &str) -> bool,
 }
 
 impl UserSearch {
-    /// Whether an entry can be the result for a name; when its names cannot be read, it can.
+    /// Whether `entry` is a plausible result for `user`. True if its name attributes are unknown or unreadable.
     fn may_match(&self, entry: &Entry, user: &str) -> bool {
         let Some(names) = self.filter.named_by() else {
             return true;
@@ -59,65 +58,65 @@ impl UserSearch {
     }
 }
 
-/// How to reach a directory.
+/// The configuration of a [`Directory`].
 #[derive(Debug)]
 pub struct DirectorySettings {
-    /// Its servers, the preferred one first.
+    /// Servers, in order of preference.
     pub servers: Vec<Server>,
-    /// The TLS settings with the trusted certificate authorities.
+    /// The TLS configuration with the trusted CAs.
     pub tls: Arc<ClientConfig>,
-    /// Limits of one connection.
+    /// Limits for each connection.
     pub limits: ConnectionLimits,
-    /// The account that searches; when absent, searches are anonymous.
+    /// Without a search account, searches are anonymous.
     pub account: Option<SearchAccount>,
-    /// Where the entries of people are.
+    /// How to find a user's entry.
     pub user_search: UserSearch,
-    /// The name that people bind with when they are not searched for first.
+    /// The bind name, if users bind without a prior search.
     pub direct_bind: Option<dn::Template>,
     /// Attributes to fetch.
     pub attributes: Vec<String>,
-    /// The groups of people.
+    /// How to find a user's groups.
     pub groups: Option<GroupSearch>,
-    /// Connections for searches.
+    /// The pool for searches.
     pub search_pool: PoolSettings,
-    /// Connections for passwords.
+    /// The pool for user binds.
     pub bind_pool: PoolSettings,
 }
 
-/// A person in the directory.
+/// A user as read from the directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LdapUser {
-    /// The entry.
+    /// The user's entry.
     pub entry: Entry,
-    /// The names of their groups.
+    /// Group names from the [`GroupSearch`].
     pub groups: Vec<Vec<u8>>,
 }
 
-/// The result of a search for a name.
+/// The result of a search for a user name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UserLookup {
-    /// One person.
+    /// Exactly one entry matches.
     Found(Box<LdapUser>),
-    /// No person has this name.
+    /// No entry matches.
     NotFound,
-    /// Several people: none of them may be used.
+    /// Several entries match, so none may be used.
     Ambiguous,
 }
 
-/// The result of a sign-in.
+/// The result of a password check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuthenticationResult {
-    /// Name and password are right.
+    /// The credentials are valid.
     Accepted(Box<LdapUser>, Option<ExpiryWarning>),
-    /// The sign-in is refused.
+    /// The server rejected the bind.
     Refused(BindRejection),
-    /// No person has this name.
+    /// No entry matches the user name.
     NotFound,
-    /// Several people have this name.
+    /// The user name matches more than one entry.
     Ambiguous,
 }
 
-/// Lets a search be repeated once, on a connection to the next server if there is one.
+/// Allows one retry of a search after a transient error.
 #[derive(Default)]
 struct SearchRetry {
     is_used: bool,
@@ -125,7 +124,7 @@ struct SearchRetry {
 
 impl SearchRetry {
     fn should_retry(&mut self, error: &LdapError, pool: &Pool) -> bool {
-        // Where no other server is left, a second question would only double the time.
+        // Without another server, a retry after a timeout would only double the delay.
         let is_timeout = matches!(error, LdapError::OperationTimeout { .. });
         let should_retry =
             error.is_transient() && !self.is_used && (!is_timeout || pool.has_available_server());
@@ -137,7 +136,7 @@ impl SearchRetry {
     }
 }
 
-/// A directory; cheap to clone.
+/// A client for one LDAP directory. Clones share the connection pools.
 #[derive(Debug, Clone)]
 pub struct Directory(Arc<DirectoryState>);
 
@@ -146,7 +145,6 @@ struct DirectoryState {
     search_pool: Pool,
     bind_pool: Pool,
     can_search: bool,
-    /// Time for all steps of one request.
     request_timeout: Duration,
     user_search: UserSearch,
     direct_bind: Option<dn::Template>,
@@ -155,7 +153,7 @@ struct DirectoryState {
 }
 
 impl Directory {
-    /// Does not connect yet.
+    /// Creates the client. Connections are opened on first use.
     pub fn new(settings: DirectorySettings) -> Self {
         let servers = ServerSet::new(settings.servers, settings.tls, settings.limits);
         let servers = Arc::new(servers);
@@ -178,7 +176,7 @@ impl Directory {
         }))
     }
 
-    /// The state of its two pools: for searches and for passwords.
+    /// The metric label and status of each pool.
     pub fn pool_statuses(&self) -> [(&'static str, PoolStatus); 2] {
         [
             ("search", self.0.search_pool.status()),
@@ -186,20 +184,21 @@ impl Directory {
         ]
     }
 
-    /// How long ago the directory refused the account that searches; `None` if it has not, or has taken it since.
+    /// The time since the search account's password was rejected, if that was the result of the last connection
+    /// attempt.
     pub fn time_since_bind_failure(&self) -> Option<Duration> {
         self.0.search_pool.time_since_bind_failure()
     }
 
-    /// Whether people can be looked up without their password.
+    /// Whether users can be looked up without their password.
     pub fn can_search(&self) -> bool {
         self.0.can_search
     }
 
-    /// Searches for a person, with their groups.
+    /// Fetches a user's entry and groups.
     ///
     /// # Errors
-    /// The directory does not answer the question.
+    /// A search failed, timed out or was incomplete.
     pub async fn look_up(&self, user: &str) -> Result<UserLookup, LdapError> {
         let lookup = async {
             let mut found = self.find(user).await?;
@@ -211,19 +210,19 @@ impl Directory {
         self.with_timeout(lookup).await
     }
 
-    /// Whether a person in this directory has the name.
+    /// Whether any entry matches the user name.
     ///
     /// # Errors
-    /// The directory does not answer the question.
+    /// The search failed or timed out.
     pub async fn has_user(&self, user: &str) -> Result<bool, LdapError> {
         Ok(self.with_timeout(self.find(user)).await? != UserLookup::NotFound)
     }
 
-    /// Searches for entries by one attribute, whatever attribute people sign in with: with this value, or with any.
-    /// Returns two at most.
+    /// Finds entries whose `attribute` has `value`, or any value for `None`. The user filter does not apply. The
+    /// search stops once it has two entries.
     ///
     /// # Errors
-    /// The directory does not answer the question.
+    /// The search failed or timed out.
     pub async fn find_by_attribute(
         &self,
         attribute: &str,
@@ -246,22 +245,19 @@ impl Directory {
         .await
     }
 
-    /// Connections that are bound as the account that searches.
     pub(crate) fn search_pool(&self) -> &Pool {
         &self.0.search_pool
     }
 
-    /// Connections for passwords.
     pub(crate) fn bind_pool(&self) -> &Pool {
         &self.0.bind_pool
     }
 
-    /// The name that a person binds with when they are not searched for first.
     pub(crate) fn direct_bind_name(&self, user: &str) -> Option<String> {
         self.0.direct_bind.as_ref().map(|name| name.fill(user))
     }
 
-    /// Applies one limit to all steps: after that time, the person at the login page has given up.
+    /// Bounds all operations of a request together, because a user is waiting at the login page.
     pub(crate) async fn with_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, LdapError>>,
@@ -302,8 +298,7 @@ impl Directory {
         }
     }
 
-    /// What a filter finds among people: two entries at most, enough to know whether there is
-    /// exactly one.
+    /// Searches the base DNs until two entries are found, which is enough to detect an ambiguous name.
     async fn search_users(
         &self,
         connection: &mut Connection,
@@ -324,7 +319,7 @@ impl Directory {
             };
             let found = connection.search(&search).await;
             entries.extend(found.inspect_err(|_| self.0.search_pool.record_failure())?);
-            // A third entry is not needed, and the rest may still be arriving on this connection.
+            // Unread entries may still arrive, so this connection cannot run another search.
             if entries.len() >= 2 {
                 break;
             }
@@ -350,12 +345,10 @@ impl Directory {
         }
     }
 
-    /// Checks a name and a password with exactly one bind, because the directory may count each
-    /// attempt.
+    /// Checks a password with at most one bind, because each failed bind brings the account closer to a lockout.
     ///
     /// # Errors
-    /// The directory does not answer, or does not check the password: the attempt then does not
-    /// count against the person.
+    /// The server is unavailable or did not check the password. This is not a failed login.
     pub async fn authenticate(
         &self,
         user: &str,
@@ -393,8 +386,8 @@ impl Directory {
         Ok(AuthenticationResult::Accepted(ldap_user, notice))
     }
 
-    /// Binds with a name made from what the person typed, and then searches for that person, with their own rights if
-    /// there is no account for searches.
+    /// Binds with a name built from the user name, and then reads the entry. Without a search account, the search runs
+    /// as the user.
     async fn bind_then_search(
         &self,
         name: &str,
@@ -406,7 +399,7 @@ impl Directory {
             Ok(notice) => notice,
             Err(refusal) => {
                 drop(connection);
-                // Another directory may be asked only when no person here has the name.
+                // The next account source may be tried only if the user does not exist here.
                 let is_unknown = refusal.reason == RejectionReason::WrongPassword
                     && self.0.can_search
                     && self.find(user).await? == UserLookup::NotFound;
@@ -440,14 +433,13 @@ impl Directory {
             UserLookup::Found(ldap_user) if is_bound_as(&bound, &ldap_user.entry) => {
                 AuthenticationResult::Accepted(ldap_user, notice)
             }
-            // The same name belongs to one person in the bind and to another one in the search.
+            // The bind and the search resolved the name to different users.
             UserLookup::Found(_) | UserLookup::Ambiguous => AuthenticationResult::Ambiguous,
             UserLookup::NotFound => AuthenticationResult::NotFound,
         })
     }
 }
 
-/// Whether the identity that the server assigned after a sign-in belongs to this entry.
 pub(crate) fn is_bound_as(bound: &BoundIdentity, entry: &Entry) -> bool {
     match bound {
         BoundIdentity::AuthzId(name) => match name.split_once(':') {
@@ -458,7 +450,7 @@ pub(crate) fn is_bound_as(bound: &BoundIdentity, entry: &Entry) -> bool {
             }
             _ => false,
         },
-        // Groups have numbers, too, but no account state.
+        // The list includes group SIDs. Only accounts have `userAccountControl`.
         BoundIdentity::Sids(sids) => {
             let object_sid = entry.values("objectSid").first();
             entry.text("userAccountControl").is_some()
@@ -534,7 +526,7 @@ mod tests {
     }
     #[test]
     fn sids_identify_the_bound_entry_on_samba() {
-        // S-1-5-21-…-1103 is a person, S-1-5-21-…-513 the group of all users.
+        // RIDs 1103 and 1104 are users, and 513 is Domain Users.
         let sid = |last: [u8; 2]| {
             let domain =
                 b"\x01\x05\0\0\0\0\0\x05\x15\0\0\0\x27\xf2\x22\xe4\x4a\xaf\x8a\xc2\xfb\x14\x63\xf0";

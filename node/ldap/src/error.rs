@@ -1,12 +1,12 @@
-//! Why a directory could not be asked, in one line for the operator, without names and passwords.
+//! Errors of the LDAP client. Each is one line for the operator's log. The client adds no user name or password.
 
 use crate::connection::is_server_unavailable;
 use castor_ldap_syntax::Server;
 
-/// A problem between Castor and a server. None of these is an answer about a person.
+/// A failure to get a result from the directory. It implies nothing about the user.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LdapError {
-    /// No connection.
+    /// The name did not resolve, or the connection failed.
     #[error(
         "{server}: cannot connect: {cause}; check that the server runs and that its port is open"
     )]
@@ -16,7 +16,7 @@ pub enum LdapError {
         /// The system's error.
         cause: String,
     },
-    /// No encryption, or the certificate is not the expected one.
+    /// The TLS handshake or certificate verification failed.
     #[error(
         "{server}: TLS: {cause}; check that this port uses TLS, that the certificate is valid for \
          this host, and that ca_file contains the CA that issued it"
@@ -27,15 +27,15 @@ pub enum LdapError {
         /// The library's error.
         cause: String,
     },
-    /// It took too long.
+    /// One operation timed out.
     #[error("{server}: no answer to {operation} in time")]
     OperationTimeout {
         /// Host and port.
         server: String,
-        /// The request.
+        /// The operation's name.
         operation: &'static str,
     },
-    /// The connection ended.
+    /// The server closed the connection.
     #[error(
         "{server}: the server closed the connection{diagnostic}; if it does so every time, check that \
          the port matches ldap:// or ldaps://"
@@ -43,35 +43,35 @@ pub enum LdapError {
     Closed {
         /// Host and port.
         server: String,
-        /// The server's last message, after a colon; or empty.
+        /// The diagnostic message with a leading colon, or empty.
         diagnostic: String,
     },
-    /// The answer is not LDAP, or is too large.
+    /// The response is malformed, incomplete, unexpected or too large.
     #[error("{server}: {reason}")]
     InvalidResponse {
         /// Host and port.
         server: String,
-        /// What is wrong with it.
+        /// What is wrong with the response.
         reason: &'static str,
     },
-    /// The server refuses an operation of Castor's own.
+    /// The server returned an error code that is not a decision about the user.
     #[error("{server}: refuses {operation} with code {code}{diagnostic}{remedy}")]
     Refused {
         /// Host and port.
         server: String,
-        /// The request.
+        /// The operation's name.
         operation: &'static str,
-        /// RFC 4511, appendix A.
+        /// The result code (RFC 4511, appendix A).
         code: u32,
-        /// The server's message, after a colon; or empty.
+        /// The diagnostic message with a leading colon, or empty.
         diagnostic: String,
-        /// What to do, after a semicolon; or empty.
+        /// Advice with a leading semicolon, or empty.
         remedy: &'static str,
     },
-    /// All steps of one request together took too long.
+    /// The operations of a request together exceeded its timeout.
     #[error("the directory takes too long to answer; find out why, or raise answer_time")]
     RequestTimeout,
-    /// Every connection is in use.
+    /// No connection of the named pool became free in time.
     #[error("all {0} connections are in use")]
     PoolExhausted(&'static str),
 }
@@ -84,7 +84,7 @@ impl LdapError {
         }
     }
 
-    /// The same error, with a reference to the configuration of groups.
+    /// Names the group search in the error, so that the operator checks the right settings.
     pub(crate) fn in_group_search(self) -> Self {
         match self {
             Self::Refused {
@@ -104,8 +104,8 @@ impl LdapError {
         }
     }
 
-    /// Whether a search may succeed at once on another connection. A bind is never repeated, whatever the error: the
-    /// server may have counted it.
+    /// Whether a search may succeed on another connection. A bind is never retried, because the server may have
+    /// recorded a failed attempt.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Closed { .. } | Self::OperationTimeout { .. } => true,
@@ -119,7 +119,7 @@ impl LdapError {
     }
 }
 
-/// The server's message, for the end of a line.
+/// Makes a server's diagnostic message safe to append to a log line.
 pub(crate) fn format_diagnostic(text: &str) -> String {
     let text: String = text
         .chars()
@@ -133,7 +133,6 @@ pub(crate) fn format_diagnostic(text: &str) -> String {
     }
 }
 
-/// What to do when the directory itself refuses.
 pub(crate) fn remedy(code: u32) -> &'static str {
     match code {
         1 | 50 => "; grant bind_dn permission to search",

@@ -1,4 +1,4 @@
-//! Finds the groups of a person, including groups that contain these groups.
+//! Resolves a user's group memberships, including nested groups.
 
 use std::collections::BTreeSet;
 
@@ -8,27 +8,27 @@ use crate::message::{Scope, SearchRequest};
 use castor_ldap_syntax::dn::folded;
 use castor_ldap_syntax::filter::{Template, Values};
 
-/// Entries in one answer: Active Directory returns at most 1,000.
+/// Below Active Directory's default `MaxPageSize` of 1,000.
 const PAGE_SIZE: u16 = 500;
 
-/// Where groups are, and what applications get.
+/// The search that finds a user's groups.
 #[derive(Debug, Clone)]
 pub struct GroupSearch {
-    /// The entry above them.
+    /// The base DN.
     pub base: String,
     /// The filter for groups that have `{dn}` or `{user}` as a member.
     pub filter: Template,
-    /// The attribute of a group that applications get, such as `cn`; its DN when empty.
+    /// The attribute that holds the group name, such as `cn`. If empty, the DN is the name.
     pub attribute: String,
-    /// The attribute of a group that names its members, for nested groups.
+    /// The membership attribute, used to resolve nested groups.
     pub member: String,
-    /// How many levels of nested groups are searched.
+    /// The maximum nesting depth.
     pub nested: u8,
 }
 
 impl GroupSearch {
-    /// The names of all groups of a user. A search that exceeds the limits of the connection fails, because rules must see
-    /// every group.
+    /// Returns the names of all groups of a user. A search that exceeds the connection limits fails, because access
+    /// rules must see every group.
     pub(crate) async fn find_groups(
         &self,
         connection: &mut Connection,

@@ -1,13 +1,11 @@
-//! A small LDAP client: finds people, checks and changes passwords, and reads the state of accounts.
+//! An LDAP client for user lookup, authentication and password changes.
 //!
-//! - [`Directory`]: servers, pools and searches of one directory; the only thing that other crates call
-//! - [`filter`], [`dn`]: templates that are parsed once, and in which a name cannot change the
-//!   syntax
-//! - [`state`]: what the answer to a bind says about an account
-//! - `connection`, `message`: the protocol (RFC 4511), as far as it is needed
+//! [`Directory`] is the entry point. It pools connections, and fails over between servers. [`state`] derives the
+//! account state from a bind result. The templates in [`filter`] and [`dn`] are parsed once, so a user name cannot
+//! inject syntax.
 //!
-//! Whatever a server sends, nothing panics and no memory grows without limit: sizes are checked before anything is read,
-//! and each operation has one deadline. Referrals are never followed.
+//! Servers are not trusted to be well-behaved: lengths are checked before reading, each operation has a deadline, and
+//! referrals are never followed. `docs/decisions/0028-own-ldap-client.md` explains why this is not a library.
 
 mod connection;
 mod directory;

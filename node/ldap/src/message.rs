@@ -1,4 +1,4 @@
-//! Writes and reads the LDAP messages that this client needs (RFC 4511 4).
+//! Encodes LDAP requests and decodes responses (RFC 4511, section 4).
 
 use zeroize::Zeroizing;
 
@@ -9,7 +9,7 @@ use castor_ldap_syntax::filter::{Template, Values};
 
 /// Password policy (draft-behera-ldap-password-policy 6.1).
 pub(crate) const PASSWORD_POLICY_OID: &str = "1.3.6.1.4.1.42.2.27.8.5.1";
-/// Results in pages (RFC 2696).
+/// Simple Paged Results (RFC 2696).
 const PAGED_RESULTS_OID: &str = "1.2.840.113556.1.4.319";
 const START_TLS_OID: &str = "1.3.6.1.4.1.1466.20037";
 /// "Who am I?" (RFC 4532).
@@ -17,25 +17,23 @@ const WHO_AM_I_OID: &str = "1.3.6.1.4.1.4203.1.11.3";
 /// Password modify (RFC 3062).
 const PASSWORD_MODIFY_OID: &str = "1.3.6.1.4.1.4203.1.11.1";
 
-/// Longest message text of a server that is kept.
 const MAX_DIAGNOSTIC_CHARS: usize = 1_000;
 
-/// Space for everything around the parts of a request.
+/// Capacity for tags, lengths and controls. A reallocation would leave a copy of a password in memory.
 const ENVELOPE_BYTES: usize = 256;
 
-/// How far below its base a search looks.
+/// The scope of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Scope {
-    /// The entry itself.
+    /// The base entry only.
     Base = 0,
-    /// The entries directly below.
+    /// The children of the base entry.
     One = 1,
-    /// The entry itself and all entries below.
+    /// The base entry and all its descendants.
     #[default]
     Subtree = 2,
 }
 
-/// A search.
 #[derive(Debug)]
 pub(crate) struct SearchRequest<'a> {
     pub(crate) base: &'a str,
@@ -43,23 +41,23 @@ pub(crate) struct SearchRequest<'a> {
     pub(crate) filter: &'a Template,
     pub(crate) values: Values<'a>,
     pub(crate) attributes: &'a [String],
-    /// Number of entries in one answer, and the position; the server may return fewer.
+    /// Page size and cookie for the paged results control.
     pub(crate) page: Option<(u16, &'a [u8])>,
-    /// A larger number of entries is an error of the server; 0 means no limit.
+    /// 0 requests no limit.
     pub(crate) size_limit: u16,
 }
 
-/// An entry of the directory.
+/// An entry in a search result.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Entry {
-    /// Its name.
+    /// The distinguished name.
     pub dn: String,
-    /// Its attributes, spelt as in the directory.
+    /// Attribute names, as the server spells them, with their values.
     pub attributes: Vec<(String, Vec<Vec<u8>>)>,
 }
 
 impl Entry {
-    /// The values of an attribute; upper and lower case of its name make no difference.
+    /// The values of an attribute. The name is case-insensitive.
     pub fn values(&self, name: &str) -> &[Vec<u8>] {
         let has_name = |(attribute, _): &&(String, _)| attribute.eq_ignore_ascii_case(name);
         let found = self.attributes.iter().find(has_name);
@@ -75,24 +73,23 @@ impl Entry {
 /// The result of an operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LdapResult {
-    /// RFC 4511, appendix A.
+    /// The result code (RFC 4511, appendix A).
     pub code: u32,
-    /// The server's message.
+    /// The server's diagnostic message.
     pub diagnostic: String,
-    /// Controls: name and value.
+    /// The OID and value of each response control.
     pub controls: Vec<(String, Vec<u8>)>,
-    /// The answer of an extended operation.
+    /// The response value of an extended operation.
     pub(crate) value: Option<Vec<u8>>,
 }
 
 impl LdapResult {
-    /// The value of a control.
     pub(crate) fn control(&self, name: &str) -> Option<&[u8]> {
         let found = self.controls.iter().find(|(control, _)| control == name);
         found.map(|(_, value)| value.as_slice())
     }
 
-    /// The position of the next page; `None` after the last one.
+    /// The cookie for the next page, or `None` after the last page.
     pub(crate) fn next_page(&self) -> Option<Vec<u8>> {
         let mut page = Reader::new(self.control(PAGED_RESULTS_OID)?)
             .inside(SEQUENCE)
@@ -103,16 +100,15 @@ impl LdapResult {
     }
 }
 
-/// One message of a server.
 #[derive(Debug)]
 pub(crate) enum Response {
     Entry(Entry),
-    /// A reference to another server, which is never followed.
+    /// A search result reference, which is never followed.
     Reference,
     Done(LdapResult),
 }
 
-/// Reads a whole message: its number and its contents.
+/// Decodes a complete message into its message ID and response.
 pub(crate) fn decode(message: &[u8]) -> Result<(i64, Response), Malformed> {
     let mut message = Reader::new(message).inside(SEQUENCE)?;
     let message_id = message.integer(INTEGER)?;
@@ -206,7 +202,6 @@ pub(crate) fn encode_bind(message_id: i32, name: &str, password: &str) -> Zeroiz
     )
 }
 
-/// Asks for the information of the password policy.
 fn write_policy_control(message: &mut Writer) {
     message.nested(0xa0, |controls| {
         controls.nested(SEQUENCE, |control| {
@@ -219,7 +214,7 @@ pub(crate) fn encode_search(message_id: i32, search: &SearchRequest<'_>) -> Zero
     let body = |out: &mut Writer| {
         out.put(OCTETS, search.base.as_bytes());
         out.integer(ENUMERATED, search.scope as i64);
-        // Aliases are followed everywhere.
+        // derefAlways
         out.integer(ENUMERATED, 3);
         out.integer(INTEGER, search.size_limit.into());
         out.integer(INTEGER, 0);
@@ -264,7 +259,7 @@ fn encode_extended(message_id: i32, operation: &str) -> Zeroizing<Vec<u8>> {
     encode_request(message_id, 64, 0x77, body, |_| ())
 }
 
-/// Removes one value of an attribute and adds another one; either can be missing.
+/// Encodes a Modify request that deletes `old` and adds `new`.
 pub(crate) fn encode_replace_value(
     message_id: i32,
     dn: &str,
@@ -290,7 +285,7 @@ pub(crate) fn encode_replace_value(
     encode_request(message_id, capacity, 0x66, body, |_| ())
 }
 
-/// Changes the password of an entry, or, without one, of the account of this connection.
+/// Without `dn`, the request applies to the bound account.
 pub(crate) fn encode_password_modify(
     message_id: i32,
     dn: Option<&str>,
@@ -379,7 +374,7 @@ mod tests {
         #[test]
         fn decoding_never_panics(mut bytes: Vec<u8>) {
             let _ = decode(&bytes);
-            // As a complete message that is too short for its contents.
+            // A valid envelope lets the random bytes reach the inner decoders.
             bytes.truncate(100);
             let mut framed = Writer::with_room(200);
             framed.nested(SEQUENCE, |message| {

@@ -1,9 +1,8 @@
-//! Changes the password of a person who knows the old one.
+//! Changes the password of a user who knows the old one.
 //!
-//! The person changes it, with their own rights. Only when the password has expired, so that the person cannot sign in
-//! any more, is the account that searches needed: it sends the old and the new password together. In both cases there is
-//! exactly one attempt with the old password, because the directory may count each, and no request that may have arrived
-//! is repeated.
+//! The change normally runs as the user. If the password has expired and the user cannot bind, the search account
+//! sends the old and the new password together. A wrong old password causes only one failed bind, to avoid a lockout.
+//! No request that may have reached the server is retried.
 
 use zeroize::Zeroizing;
 
@@ -16,46 +15,43 @@ use crate::state::{self, BindStatus, RejectionReason};
 /// The result of a password change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PasswordChangeResult {
-    /// The new password is in force.
+    /// The password was changed.
     Changed,
-    /// The old one is wrong, or the account is locked or disabled.
+    /// The old password is wrong, or the account is unknown, locked or disabled.
     InvalidCredentials,
-    /// The new password violates the directory's rules.
+    /// The new password violates the password policy.
     PolicyViolation(PasswordViolation),
-    /// This directory does not let people change passwords here; the text is for the log.
+    /// The directory does not permit the change. The text is for the log.
     NotPermitted(String),
 }
 
-/// Why a new password is refused.
+/// The password policy rule that a new password violates. The variant names appear in the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PasswordViolation {
     /// It has too few characters.
     TooShort,
     /// It has too many characters.
     TooLong,
-    /// It is the old one, or an earlier one.
+    /// It is the current password, or is in the password history.
     UsedBefore,
-    /// The old one has not been in force for long enough.
+    /// The current password has not reached its minimum age.
     TooYoung,
-    /// It is too easy to guess, or the directory does not say why.
+    /// It fails the quality check, or the server gave no reason.
     TooSimple,
 }
 
-/// Who changes the password.
+/// The identity that sends the change.
 enum ChangeActor {
-    /// Its owner, who has signed in on this connection.
     User,
-    /// The account that searches.
     SearchAccount,
 }
 
 impl Directory {
-    /// Changes the password of a person who knows the old one, whether that is valid, has expired or must be
-    /// changed.
+    /// Changes a user's password. The old password may be valid, expired or marked for change.
     ///
     /// # Errors
-    /// The directory does not answer, or does not check the password. After [`LdapError::OperationTimeout`], [`LdapError::RequestTimeout`] or
-    /// [`LdapError::Closed`] the new password may nevertheless be in force.
+    /// The server is unavailable or did not check the password. After [`LdapError::OperationTimeout`],
+    /// [`LdapError::RequestTimeout`] or [`LdapError::Closed`], the password may have been changed.
     pub async fn change_password(
         &self,
         user: &str,
@@ -103,7 +99,7 @@ impl Directory {
                 let mut search_connection = self.search_pool().get().await?;
                 Ok(
                     match write_password(&mut search_connection, Some(entry), old, new).await? {
-                        // Some directories only answer that they are unwilling.
+                        // Some servers report missing access rights only as unwillingToPerform.
                         PasswordChangeResult::NotPermitted(diagnostic)
                             if !diagnostic.contains("bind_dn") =>
                         {
@@ -119,7 +115,7 @@ impl Directory {
         }
     }
 
-    /// The same for directories in which people can be searched for only with their own rights.
+    /// Changes a password with direct bind and no search account.
     async fn bind_then_change(
         &self,
         user: &str,
@@ -140,15 +136,14 @@ impl Directory {
         }
         match self.find_on(&mut user_connection, user).await {
             Ok(UserLookup::Found(ldap_user)) => {
-                // Another person may have the same old password.
+                // The search may have found another user who has the same password.
                 let bound = user_connection.who_am_i().await?;
                 if !is_bound_as(&bound, &ldap_user.entry) {
                     return Ok(PasswordChangeResult::InvalidCredentials);
                 }
                 write_password(&mut user_connection, Some(&ldap_user.entry), old, new).await
             }
-            // A person who must change the password may do nothing else before. Active Directory does not even let
-            // them sign in.
+            // A user who must change the password may not search. Active Directory already rejects the bind.
             Err(LdapError::Refused { code: 50 | 53, .. }) => {
                 write_password(&mut user_connection, None, old, new).await
             }
@@ -160,7 +155,7 @@ impl Directory {
     }
 }
 
-/// Checks the old password with one bind, and finds out who can then change it.
+/// Binds once, and returns who can send the change. Returns `None` if the credentials or the account state forbid it.
 async fn verify_old_password(
     connection: &mut Connection,
     name: &str,
@@ -185,8 +180,7 @@ async fn verify_old_password(
     }
 }
 
-/// Changes the password of an entry, or of the account of this connection when the entry is
-/// unknown.
+/// Without `entry`, the change applies to the bound account.
 async fn write_password(
     connection: &mut Connection,
     entry: Option<&Entry>,
@@ -208,14 +202,14 @@ async fn write_password(
         .ok_or_else(|| connection.refusal_error(&outcome, "the password change"))
 }
 
-/// Active Directory takes a new password only in an attribute of its own.
+/// Active Directory needs a change of `unicodePwd`; it does not support Password Modify.
 fn is_active_directory(entry: &Entry) -> bool {
     let has = |name| !entry.values(name).is_empty();
-    // An account without the right to read the state of accounts still sees their numbers.
+    // `objectSid` is readable even if `userAccountControl` is not.
     has("sAMAccountName") && (has("userAccountControl") || has("objectSid"))
 }
 
-/// A password in Active Directory's format: in quotes, as UTF-16.
+/// Active Directory expects the password in double quotes, as UTF-16LE.
 fn encode_unicode_pwd(password: &str) -> Zeroizing<Vec<u8>> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(2 * password.len() + 4));
     let code_units = std::iter::once(u16::from(b'"'))
@@ -227,7 +221,7 @@ fn encode_unicode_pwd(password: &str) -> Zeroizing<Vec<u8>> {
     bytes
 }
 
-/// Parts of the messages with which directories explain why they refuse a password.
+/// Fragments of diagnostic messages, for servers that send no password policy control.
 const VIOLATION_MESSAGES: [(&str, PasswordViolation); 8] = [
     ("too short", PasswordViolation::TooShort),
     ("too long", PasswordViolation::TooLong),
@@ -239,11 +233,10 @@ const VIOLATION_MESSAGES: [(&str, PasswordViolation); 8] = [
     ("minimum age", PasswordViolation::TooYoung),
 ];
 
-/// What to do when a right is missing.
 const ACCESS_REMEDY: &str =
     "; allow users to change their own password, and bind_dn to change expired ones";
 
-/// The result of a password change; `None` when the server did not check the password.
+/// Returns `None` if the server did not check the password.
 fn classify_change(outcome: &LdapResult) -> Option<PasswordChangeResult> {
     let text = outcome.diagnostic.to_lowercase();
     let violation = || {
@@ -256,8 +249,8 @@ fn classify_change(outcome: &LdapResult) -> Option<PasswordChangeResult> {
         let text = format_diagnostic(&outcome.diagnostic);
         PasswordChangeResult::NotPermitted(format!("code {}{text}{remedy}", outcome.code))
     };
-    // Active Directory's message begins with a Windows error number: the old password is wrong, the account is locked, a
-    // rule is violated, or a right is missing. For the last one Samba sends no number.
+    // Active Directory's diagnostic starts with a Windows error code: wrong password (56), lockout (775), policy
+    // violation (52d) or access denied (5). Samba sends no code for the last one.
     match text.split(':').next() {
         Some("00000056" | "00000775") => return Some(PasswordChangeResult::InvalidCredentials),
         Some("0000052d") => return Some(PasswordChangeResult::PolicyViolation(violation())),

@@ -1,4 +1,5 @@
-//! A limited number of connections that are used again, as long as their server answers.
+//! Connection pools. Searches and user binds have separate pools, because a bind changes the identity of its
+//! connection.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,20 +12,19 @@ use crate::connection::Connection;
 use crate::error::LdapError;
 use crate::servers::{ServerSet, now};
 
-/// For this long, a refused password of the account that searches is not tried again, because the
-/// account could be locked.
+/// A rejected password of the search account is not retried sooner, to avoid a lockout.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Limits of a pool.
 #[derive(Debug, Clone, Copy)]
 pub struct PoolSettings {
-    /// Most connections at the same time.
+    /// Maximum number of connections.
     pub size: usize,
     /// How long a request waits for a connection.
     pub wait_timeout: Duration,
-    /// A connection that was idle for this long is not used again.
+    /// A connection that was idle for longer is not reused.
     pub idle_timeout: Duration,
-    /// A connection of this age is not used again.
+    /// An older connection is not reused.
     pub max_lifetime: Duration,
 }
 
@@ -33,7 +33,7 @@ impl Default for PoolSettings {
         Self {
             size: 10,
             wait_timeout: Duration::from_secs(2),
-            // Firewalls drop silent connections without notice.
+            // Firewalls drop idle connections without notice.
             idle_timeout: Duration::from_secs(60),
             max_lifetime: Duration::from_secs(60 * 60),
         }
@@ -49,29 +49,28 @@ pub struct PoolStatus {
     pub idle: usize,
     /// Number of requests that wait for a connection.
     pub waiting: usize,
-    /// How often a request did not get a connection in time.
+    /// Number of requests that timed out waiting for a connection.
     pub timeouts: u64,
-    /// Connections that could not be made, and searches that failed on one.
+    /// Number of failed connection attempts and searches.
     pub failures: u64,
 }
 
-/// Makes connections: for searches, bound as the account for that; for passwords, not bound.
+/// Opens and checks connections. If `account` is set, new connections are bound as it.
 #[derive(Debug)]
 pub(crate) struct ConnectionManager {
     servers: Arc<ServerSet>,
     account: Option<SearchAccount>,
     settings: PoolSettings,
     failures: AtomicU64,
-    /// When the account was refused, and the error.
     bind_failure: Mutex<Option<(Instant, LdapError)>>,
 }
 
-/// The account that searches.
+/// The service account that runs searches.
 #[derive(Clone)]
 pub struct SearchAccount {
-    /// Its name.
+    /// The bind DN.
     pub dn: String,
-    /// Its password.
+    /// The bind password.
     pub password: Zeroizing<String>,
 }
 
@@ -121,7 +120,7 @@ impl managed::Manager for ConnectionManager {
         if is_expired || !can_reuse_connection || !connection.is_reusable() {
             return Err(RecycleError::message("not to be used again"));
         }
-        // A password must not be the first thing that a silent server gets: nobody could tell whether it has counted.
+        // Probe first: a bind that times out cannot be retried on another server.
         match server.has_recent_response() {
             true => Ok(()),
             false => connection.probe().await.map_err(RecycleError::Backend),
@@ -129,7 +128,6 @@ impl managed::Manager for ConnectionManager {
     }
 }
 
-/// Connections for one purpose.
 #[derive(Debug, Clone)]
 pub(crate) struct Pool {
     inner: managed::Pool<ConnectionManager>,
@@ -183,19 +181,16 @@ impl Pool {
         })
     }
 
-    /// How long ago the server refused the account that searches; `None` if it has not, or has taken it since.
     pub(crate) fn time_since_bind_failure(&self) -> Option<Duration> {
         let bind_failure = &self.inner.manager().bind_failure;
         let bind_failure = bind_failure.lock().unwrap_or_else(PoisonError::into_inner);
         bind_failure.as_ref().map(|(since, _)| since.elapsed())
     }
 
-    /// Counts a search that has failed.
     pub(crate) fn record_failure(&self) {
         self.inner.manager().failures.fetch_add(1, Relaxed);
     }
 
-    /// Whether a server is not known to be away.
     pub(crate) fn has_available_server(&self) -> bool {
         self.inner.manager().servers.has_available_server()
     }

@@ -1,27 +1,28 @@
-//! Attributes that Active Directory sends in parts: `member;range=0-1499`, and so on until `*`.
+//! Range retrieval. Active Directory returns a large attribute in ranges such as `member;range=0-1499`. The last range
+//! ends with `*`.
 
 use crate::connection::Connection;
 use crate::error::LdapError;
 use crate::message::{Entry, Scope, SearchRequest};
 use castor_ldap_syntax::filter::{Template, Values};
 
-/// Most parts of one attribute: with the usual 1,500 values each, 150,000.
+/// About 150,000 values at the default range size.
 const MAX_RANGES: usize = 100;
 
-/// The name of an incomplete attribute, and the position where the next part begins.
+/// Returns the attribute name and the start of its next range, if there is one.
 fn next_range(name: &str) -> Option<(&str, usize)> {
     let (attribute, range) = name.split_once(";range=")?;
     let (_, last) = range.split_once('-')?;
     Some((attribute, last.parse::<usize>().ok()?.checked_add(1)?))
 }
 
-/// Fetches the missing parts of an entry's attributes, and restores their plain names.
+/// Fetches the remaining ranges, and removes the range option from the attribute names.
 pub(crate) async fn fetch_remaining(
     connection: &mut Connection,
     entry: &mut Entry,
 ) -> Result<(), LdapError> {
     let everything = Template::everything();
-    // An attribute in parts also appears a second time, empty.
+    // The server also returns a ranged attribute under its plain name, without values.
     let ranged_names: Vec<String> = entry
         .attributes
         .iter()

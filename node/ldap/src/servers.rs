@@ -1,8 +1,7 @@
-//! The servers of a directory, and which of them answer.
+//! Server health and failover.
 //!
-//! A server that leaves a question without an answer is away: its open connections are not used any more, and the other
-//! servers come first until it answers again. Only a task of its own asks it meanwhile, so that nobody who signs in waits
-//! for it.
+//! A server that fails is marked as down, and is tried last. After a timeout, its open connections are also discarded.
+//! A background task probes it, so that no login waits for it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,13 +14,11 @@ use crate::error::LdapError;
 use crate::pool::SearchAccount;
 use castor_ldap_syntax::Server;
 
-/// How often a server that is away is asked whether it is back.
+/// The minimum time between probes of a server that is down.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
-/// After this time without an answer to anybody, a server is asked something harmless before it gets a password or a
-/// search.
+/// If a server has not responded for this long, a pooled connection is probed before it is reused.
 const PROBE_AFTER_IDLE: Duration = Duration::from_secs(1);
 
-/// A server, and when it answered.
 #[derive(Debug)]
 pub(crate) struct ServerState {
     pub(crate) server: Server,
@@ -30,11 +27,10 @@ pub(crate) struct ServerState {
 
 #[derive(Debug, Default)]
 struct ServerHealth {
-    /// The last answer to anything.
     last_response: Option<Instant>,
-    /// When it was last tried in vain; `None` if it answers.
+    /// Set while the server is down. The start of a probe also updates it.
     last_failure: Option<Instant>,
-    /// Connections from before this moment are not used any more.
+    /// Connections that were opened before this time are not reused.
     last_timeout: Option<Instant>,
 }
 
@@ -50,19 +46,16 @@ impl ServerState {
         self.health.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes an answer.
     pub(crate) fn record_response(&self) {
         let mut health = self.health();
         health.last_response = Some(now());
         health.last_failure = None;
     }
 
-    /// Notes that it cannot serve now, or cannot be reached.
     pub(crate) fn record_failure(&self) {
         self.health().last_failure = Some(now());
     }
 
-    /// Notes that it left a question without an answer.
     pub(crate) fn record_timeout(&self) {
         let mut health = self.health();
         health.last_failure = Some(now());
@@ -73,20 +66,18 @@ impl ServerState {
         self.health().last_failure.is_some()
     }
 
-    /// Whether it has answered somebody a moment ago.
     pub(crate) fn has_recent_response(&self) -> bool {
         let last_response = self.health().last_response;
         last_response.is_some_and(|last_response| last_response.elapsed() < PROBE_AFTER_IDLE)
     }
 
-    /// Whether a connection of this time can lead to an answer.
     pub(crate) fn can_reuse_connection(&self, opened: Instant) -> bool {
         self.health()
             .last_timeout
             .is_none_or(|timed_out_at| opened > timed_out_at)
     }
 
-    /// Whether it is time to ask whether it is back. Says so once.
+    /// Returns true to one caller per [`PROBE_INTERVAL`] while the server is down.
     fn claim_probe(&self) -> bool {
         let mut health = self.health();
         let is_due = health
@@ -99,7 +90,6 @@ impl ServerState {
     }
 }
 
-/// All servers of a directory.
 #[derive(Debug)]
 pub(crate) struct ServerSet {
     all: Vec<Arc<ServerState>>,
@@ -119,7 +109,7 @@ impl ServerSet {
         }
     }
 
-    /// Connects to the first server that works: in their order, but those that are away last.
+    /// Tries the servers in the configured order, with those that are down last.
     pub(crate) async fn connect(
         &self,
         account: Option<&SearchAccount>,
@@ -145,8 +135,7 @@ impl ServerSet {
             };
             match opened {
                 Ok(connection) => return Ok(connection),
-                // The other servers have the same accounts, and would count one more wrong
-                // password.
+                // The other servers are replicas, so another attempt would only bring a lockout closer.
                 Err(error @ LdapError::Refused { code: 49, .. }) => return Err(error),
                 Err(error) => {
                     server.record_failure();
@@ -172,19 +161,17 @@ impl ServerSet {
         Ok(connection)
     }
 
-    /// Whether a server is away while another one answers.
     pub(crate) fn should_fail_over(&self, server: &ServerState) -> bool {
         server.is_down() && self.has_available_server()
     }
 
-    /// Whether a server is not known to be away.
     pub(crate) fn has_available_server(&self) -> bool {
         self.all.iter().any(|server| !server.is_down())
     }
 
-    /// Asks the servers that are away whether they are back, without waiting for them.
+    /// Starts the probes that are due, without waiting for them.
     pub(crate) fn spawn_probes(self: &Arc<Self>, account: Option<&SearchAccount>) {
-        // An only server is tried by everybody who needs it.
+        // A single server needs no probe, because every request tries it.
         let others = self.all.iter().filter(|_| self.all.len() > 1);
         for server in others.filter(|server| server.claim_probe()) {
             let (servers, server) = (Arc::clone(self), Arc::clone(server));
@@ -198,7 +185,7 @@ impl ServerSet {
                     Ok(()) => {
                         tracing::info!(server = %server.server, "an LDAP server is available again");
                     }
-                    // Whoever needs it next is told what is wrong. Until then its account must not be tried again.
+                    // Further probes could lock the search account. The next request reports the error.
                     Err(LdapError::Refused { code: 49, .. }) => server.record_response(),
                     Err(_) => server.record_failure(),
                 }

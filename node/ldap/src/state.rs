@@ -1,76 +1,76 @@
-//! Finds out from the answer to a bind what state the account is in.
+//! Derives the account state from a bind result.
 //!
-//! OpenLDAP and 389 Directory Server say it in controls, Active Directory with a number in its message, eDirectory,
-//! FreeIPA, OpenDJ and others in words. Each form has marks of its own, so that they cannot be confused.
-//! [`BindRejection::is_password_verified`] tells whether the password was right: only then may a person see the state, and a lock never
-//! proves it.
+//! OpenLDAP and 389 Directory Server report it in controls. Active Directory puts an error code into the diagnostic
+//! message. eDirectory, FreeIPA and OpenDJ describe it in that message. The formats do not overlap, so the vendor need
+//! not be configured.
+//!
+//! The state is safe to show to the user only if [`BindRejection::is_password_verified`] is set. It is never set for a
+//! lockout.
 
 use crate::message::{Entry, LdapResult, PASSWORD_POLICY_OID};
 use castor_ldap_syntax::ber::{Reader, SEQUENCE, integer};
 
-/// Why a person cannot sign in.
+/// Why the server rejected a login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RejectionReason {
-    /// The password is wrong, or no person has the name.
+    /// The password is wrong, or the user does not exist.
     WrongPassword,
     /// The password has expired.
     PasswordExpired,
     /// The password must be changed before anything else.
     MustChange,
-    /// The account has ended.
+    /// The account has expired.
     AccountExpired,
     /// The account is disabled.
     Disabled,
-    /// Too many wrong passwords.
+    /// The account is locked out.
     Locked,
-    /// Not at this hour.
+    /// The time is outside the account's logon hours.
     OutsideHours,
-    /// Not from this machine.
+    /// The account may not log in from this host.
     InvalidWorkstation,
     /// The entry has no password.
     NoPassword,
-    /// The server does not let the account in, for a reason that has no word here.
+    /// Any other restriction of the account.
     NotAllowed,
 }
 
-/// A refusal.
+/// A bind result that denies the login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BindRejection {
     /// The reason.
     pub reason: RejectionReason,
-    /// Whether the password was right.
+    /// Whether the result proves that the password was correct.
     pub is_password_verified: bool,
 }
 
-/// A notice for a person who can sign in.
+/// A password expiry warning for a successful login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpiryWarning {
     /// The password expires in this many seconds.
     ExpiresIn(u64),
-    /// The password has expired, and can be used this many more times.
+    /// The password has expired, and this many grace logins remain.
     GraceLogins(u64),
 }
 
-/// The meaning of an answer to a bind.
+/// The meaning of a bind result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BindStatus {
-    /// The password is right.
+    /// The user may log in.
     Accepted(Option<ExpiryWarning>),
-    /// The sign-in is refused.
+    /// The user may not log in.
     Refused(BindRejection),
-    /// The server did not check the password: the attempt does not count against the person.
+    /// The server did not check the password. This is not a failed login.
     Unknown,
 }
 
-/// The older controls of 389 Directory Server: the password has expired, or expires in this many
-/// seconds.
+/// 389 Directory Server also sends these two controls, which predate the password policy control.
 const PASSWORD_EXPIRED_OID: &str = "2.16.840.1.113730.3.4.4";
 const PASSWORD_EXPIRING_OID: &str = "2.16.840.1.113730.3.4.5";
 
-/// The text before Active Directory's number.
 const AD_ERROR_PREFIX: &str = "AcceptSecurityContext error, data ";
 
-/// Messages with which 389 Directory Server and FreeIPA refuse before they check the password.
+/// 389 Directory Server and FreeIPA send these messages before they check the password.
 const ACCOUNT_STATE_MESSAGES: [(&str, RejectionReason); 8] = [
     ("inactivated", RejectionReason::Disabled),
     ("permanently locked", RejectionReason::Locked),
@@ -82,7 +82,7 @@ const ACCOUNT_STATE_MESSAGES: [(&str, RejectionReason); 8] = [
     ("password is expired", RejectionReason::PasswordExpired),
 ];
 
-/// What eDirectory's numbers mean (NDS errors).
+/// The error codes of eDirectory.
 const NDS_ERRORS: [(&str, RejectionReason); 7] = [
     ("(-197)", RejectionReason::Locked),
     ("(-217)", RejectionReason::NotAllowed),
@@ -93,7 +93,7 @@ const NDS_ERRORS: [(&str, RejectionReason); 7] = [
     ("(-223)", RejectionReason::PasswordExpired),
 ];
 
-/// Words with which a server is unwilling to check anybody's password, or this way of sending it.
+/// Keywords that show that a refusal concerns the server or the bind method, not the account.
 const SERVER_ERROR_KEYWORDS: [&str; 21] = [
     "writability",
     "anonymous",
@@ -118,8 +118,7 @@ const SERVER_ERROR_KEYWORDS: [&str; 21] = [
     "referral",
 ];
 
-/// The answer of the password policy: seconds until the password expires, remaining sign-ins,
-/// error.
+/// The value of the password policy response control.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct PolicyResponse {
     expires_in: Option<u64>,
@@ -145,7 +144,6 @@ fn decode_policy(value: &[u8]) -> Option<PolicyResponse> {
     Some(policy)
 }
 
-/// The error of the password policy in an answer.
 pub(crate) fn policy_error(outcome: &LdapResult) -> Option<i64> {
     outcome
         .control(PASSWORD_POLICY_OID)
@@ -153,7 +151,7 @@ pub(crate) fn policy_error(outcome: &LdapResult) -> Option<i64> {
         .error
 }
 
-/// Whether an entry says that its account is disabled.
+/// Whether the entry's attributes mark the account as disabled.
 pub fn is_disabled(entry: &Entry) -> bool {
     let control = entry
         .text("userAccountControl")
@@ -165,14 +163,14 @@ pub fn is_disabled(entry: &Entry) -> bool {
     };
     control.is_some_and(|control| control & 2 != 0)
         || is_true("nsAccountLock")
-        // eDirectory's, and OpenDJ's.
+        // eDirectory and OpenDJ, respectively.
         || is_true("loginDisabled")
         || is_true("ds-pwp-account-disabled")
         // OpenLDAP's value for a permanent lock.
         || entry.text("pwdAccountLockedTime") == Some("000001010000Z")
 }
 
-/// Evaluates the answer to a bind with a password that was not empty.
+/// Interprets the result of a bind with a non-empty password.
 pub fn classify_bind(outcome: &LdapResult) -> BindStatus {
     let policy = outcome
         .control(PASSWORD_POLICY_OID)
@@ -221,7 +219,7 @@ pub fn classify_bind(outcome: &LdapResult) -> BindStatus {
                 _ => rejection(RejectionReason::WrongPassword, false),
             },
         },
-        // Some servers answer this when no person has the name.
+        // Some servers return this for an unknown user.
         32 => rejection(RejectionReason::WrongPassword, false),
         19 => rejection(RejectionReason::Locked, false),
         48 | 53 => match classify_unwilling(&outcome.diagnostic) {
@@ -242,8 +240,7 @@ fn match_diagnostic(diagnostic: &str) -> Option<RejectionReason> {
     found.map(|(_, reason)| *reason)
 }
 
-/// What is wrong with an account that a server is unwilling to let in, whoever made the server; `None` if the reason is
-/// not the account.
+/// Guesses the account state from any vendor's diagnostic. Returns `None` if the refusal does not concern the account.
 fn classify_unwilling(diagnostic: &str) -> Option<RejectionReason> {
     if let Some(reason) = match_diagnostic(diagnostic) {
         return Some(reason);
@@ -313,7 +310,7 @@ mod tests {
             with(0, &expiring),
             BindStatus::Accepted(Some(ExpiryWarning::ExpiresIn(100)))
         );
-        // The last of the grace sign-ins counts as one, not as none.
+        // The last grace login reports 0 remaining, and still succeeds.
         let last = [0x30, 5, 0xa0, 3, 0x81, 1, 0];
         assert_eq!(
             with(0, &last),

@@ -21,7 +21,7 @@ use rustls::ClientConfig;
 const DOMAIN: &str = "dc=example,dc=test";
 const FILTER: &str = "(&(objectClass=user)(|(sAMAccountName={user})(userPrincipalName={user})))";
 
-/// A domain for one test: its ports cannot be chosen, but its address can.
+/// A domain controller for one test. Its ports are fixed, so it needs its own address.
 struct Samba {
     _server: ServerProcess,
     address: IpAddr,
@@ -53,7 +53,7 @@ fn run(command: &mut Command) -> Result<(), String> {
     Err(output.lines().last().unwrap_or_default().to_owned())
 }
 
-/// Creates the files of a domain with its people, and returns its configuration.
+/// Creates a domain with the test users, and returns the path of `smb.conf`.
 fn provision_domain(folder: &Path, address: IpAddr) -> Result<PathBuf, String> {
     for name in ["private", "state", "cache", "lock", "run", "bind", "sysvol"] {
         fs::create_dir(folder.join(name)).unwrap();
@@ -78,7 +78,6 @@ fn provision_domain(folder: &Path, address: IpAddr) -> Result<PathBuf, String> {
 }
 
 impl Samba {
-    /// Creates a domain and starts it; returns the reason when that is not possible.
     async fn start(folder: &Path) -> Result<Self, String> {
         let exists = |path: &str| Path::new(path).exists();
         if !exists("/usr/sbin/samba") || !exists("/usr/share/samba/setup") {
@@ -301,8 +300,7 @@ async fn check_password_changes(samba: &Samba) {
             "{user}: {response:?}"
         );
     }
-    // The change uses only the person's own rights, and never changes another person who has the
-    // same password.
+    // With direct bind, a change must not affect another user who has the same password.
     for (found, expected) in [
         (
             "(sAMAccountName=castor)",

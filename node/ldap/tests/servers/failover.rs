@@ -1,5 +1,4 @@
-//! Tests with a server that takes requests and does not answer: people sign in at the next one, and no password is sent
-//! twice.
+//! When a server hangs, logins fail over to the next one, and no password is sent twice.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +13,6 @@ use tokio::time::Instant;
 use crate::password::{SUFFIX, free_address, start_openldap};
 use crate::support::{OLD_PASSWORD, account, issue_certificate, secret, settings};
 
-/// Time for one answer.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn authenticate(directory: &Directory) -> Result<AuthenticationResult, LdapError> {
@@ -46,7 +44,7 @@ async fn logins_fail_over_when_the_first_server_hangs() {
         ldap_settings.limits.operation_timeout = OPERATION_TIMEOUT;
         let directory = Directory::new(ldap_settings);
 
-        // Eight people at the same time leave eight connections of each kind.
+        // Concurrent logins fill both pools with connections to the first server.
         let logins = (0..8).map(|_| {
             let directory = directory.clone();
             tokio::spawn(async move { authenticate(&directory).await })
@@ -73,8 +71,8 @@ async fn logins_fail_over_when_the_first_server_hangs() {
     }
 }
 
-/// A server that finds `ada` for everybody, lets the account that searches in, and leaves all other binds without an
-/// answer; counts these.
+/// The mock returns `ada` for every search, and accepts the search account. It counts other binds, and never responds
+/// to them.
 async fn start_server_that_ignores_user_binds(binds: &Arc<AtomicUsize>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -86,7 +84,7 @@ async fn start_server_that_ignores_user_binds(binds: &Arc<AtomicUsize>) -> Socke
                 let mut request = vec![0; 4096];
                 while let Ok(length @ 1..) = stream.read(&mut request).await {
                     let request = &request[..length];
-                    // The number of the message and the kind of the request follow the length, which has one byte or more.
+                    // The message ID and operation tag follow a length field of variable size.
                     let start = request.windows(2).position(|two| two == [2, 1]).unwrap();
                     let (number, kind) = (request[start + 2], request[start + 3]);
                     let end = |kind| [0x30, 12, 2, 1, number, kind, 7, 10, 1, 0, 4, 0, 4, 0];

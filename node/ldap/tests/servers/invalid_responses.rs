@@ -1,5 +1,4 @@
-//! Tests with servers that answer wrongly or not at all: each is refused in time and with its name,
-//! and no memory grows without limit.
+//! A malformed or missing response fails within the timeout, with an error that names the server.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,11 +14,10 @@ use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-/// Time for one answer.
 const OPERATION_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// A server that answers the second message, which is the first search, with what `says` returns until that
-/// ends.
+/// The mock accepts the first bind. After the first search it sends `respond(0)`, `respond(1)` and so on, until
+/// `None`.
 async fn start_mock_server(
     respond: impl Fn(usize) -> Option<Vec<u8>> + Send + Copy + 'static,
 ) -> SocketAddr {
@@ -32,7 +30,6 @@ async fn start_mock_server(
                 if stream.read(&mut request).await.unwrap_or_default() == 0 {
                     return;
                 }
-                // Accepts the account that searches.
                 let bind_response = [0x30, 12, 2, 1, 1, 0x61, 7, 10, 1, 0, 4, 0, 4, 0];
                 if stream.write_all(&bind_response).await.is_err() {
                     return;
@@ -72,7 +69,6 @@ async fn look_up_with(mut settings: DirectorySettings) -> Result<UserLookup, Lda
         ..ConnectionLimits::default()
     };
     let result = Directory::new(settings).look_up("ada").await;
-    // The error contains nothing about the account.
     if let Err(error) = &result {
         assert!(
             !error.to_string().contains(crate::support::OLD_PASSWORD),
@@ -95,7 +91,6 @@ fn entry_with_attribute(message_id: u8, attribute: &str, name: &str) -> Vec<u8> 
     nested(0x30, [vec![2, 1, message_id], nested(0x64, body)].concat())
 }
 
-/// The end of a search.
 const SEARCH_DONE: [u8; 14] = [0x30, 12, 2, 1, 2, 0x65, 7, 10, 1, 0, 4, 0, 4, 0];
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Tests with running directories: real ones, and some that answer wrongly.
+//! Tests against OpenLDAP, Samba and faulty mock servers.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 mod active_directory;

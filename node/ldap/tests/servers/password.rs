@@ -16,7 +16,6 @@ use castor_ldap::{
 const SLAPD: &str = "/usr/sbin/slapd";
 pub(crate) const SUFFIX: &str = "dc=example,dc=edu";
 
-/// Its configuration; `rights` are the rights that the account that searches has on passwords.
 fn config(folder: &Path, rights: &str) -> String {
     let folder = folder.display();
     format!(
@@ -72,7 +71,7 @@ fn users_ldif() -> String {
     ldif
 }
 
-/// Starts it; `rights` are those of the account that searches.
+/// `rights` is the search account's access to `userPassword`, in slapd syntax.
 pub(crate) async fn start_openldap(
     folder: &Path,
     (address, security): (SocketAddr, Security),
@@ -141,7 +140,7 @@ async fn password_change_follows_the_password_policy() {
             rejected_for(PasswordViolation::UsedBefore),
         ),
         ("ada", NEW_PASSWORD, PasswordChangeResult::Changed),
-        // Expired: the account that searches changes the password, under the same rules.
+        // Expired: the search account sends the change, and the same policy applies.
         ("eva", "short", rejected_for(PasswordViolation::TooShort)),
         ("eva", NEW_PASSWORD, PasswordChangeResult::Changed),
         ("mia", NEW_PASSWORD, PasswordChangeResult::Changed),
@@ -224,7 +223,7 @@ async fn only_expired_passwords_need_the_search_account() {
     searching.account = account(&format!("cn=castor,{SUFFIX}"));
     let mut direct_bind = ldap_settings();
     direct_bind.direct_bind = Some(dn::Template::parse(&format!("uid={{user}},{SUFFIX}")).unwrap());
-    // Valid, to be changed, and expired with some sign-ins left.
+    // The passwords are valid, marked for change, or expired with grace logins left.
     for (settings, users) in [
         (searching, &["ada", "mia", "gil"][..]),
         (direct_bind, &["bob", "sue"]),

@@ -1,4 +1,4 @@
-//! Starts real directories on loopback, which stop at the end of the test.
+//! Runs real LDAP servers on loopback for the duration of a test.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 /// Longest time for a server to start or to stop.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The initial password of every person.
+/// The initial password of every user.
 pub(crate) const OLD_PASSWORD: &str = "Secret-People-1";
 /// Another password that every directory here accepts.
 pub(crate) const NEW_PASSWORD: &str = "Quick-Zebra-77";
@@ -31,14 +31,12 @@ pub(crate) fn secret(text: &str) -> Zeroizing<String> {
     Zeroizing::new(text.to_owned())
 }
 
-/// An address of this machine that no other test uses.
 pub(crate) fn unique_loopback_address() -> IpAddr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     IpAddr::from([127, 64 | high, middle, low])
 }
 
-/// Writes `cert.pem` and `key.pem` for an address, and returns TLS settings that trust their
-/// authority.
+/// Writes `cert.pem` and `key.pem` for an address, and returns a client configuration that trusts their CA.
 pub(crate) fn issue_certificate(folder: &Path, address: IpAddr) -> Arc<ClientConfig> {
     let ca_key = KeyPair::generate().unwrap();
     let mut ca = CertificateParams::default();
@@ -67,11 +65,11 @@ fn write_private(path: &Path, text: &str) {
     file.unwrap().write_all(text.as_bytes()).unwrap();
 }
 
-/// The process of a server, with its output in `log`.
+/// A server process that is terminated on drop.
 pub(crate) struct ServerProcess(Child);
 
 impl ServerProcess {
-    /// Starts it and waits until it listens; returns its output when it does not.
+    /// Waits until the server listens. On failure, returns its output.
     pub(crate) async fn start(
         mut command: Command,
         log: &Path,
@@ -121,7 +119,7 @@ impl ServerProcess {
             .unwrap();
     }
 
-    /// Sends a signal to all processes that it has started.
+    /// Signals the whole process group.
     fn signal(&self, name: &str) {
         let group = format!("-{}", self.0.id());
         let _ = Command::new("kill")
@@ -133,13 +131,12 @@ impl ServerProcess {
 impl Drop for ServerProcess {
     fn drop(&mut self) {
         self.signal("TERM");
-        // A process that was stopped by a test takes the first signal only then.
+        // A frozen process handles SIGTERM only after SIGCONT.
         self.signal("CONT");
         let _ = self.0.wait();
     }
 }
 
-/// The settings with which a test reaches a directory; the others have their usual values.
 pub(crate) fn settings(
     address: SocketAddr,
     security: Security,
@@ -168,7 +165,6 @@ pub(crate) fn settings(
     }
 }
 
-/// The account that searches.
 pub(crate) fn account(name: &str) -> Option<SearchAccount> {
     Some(SearchAccount {
         dn: name.to_owned(),
@@ -176,7 +172,6 @@ pub(crate) fn account(name: &str) -> Option<SearchAccount> {
     })
 }
 
-/// Changes the password of a person.
 pub(crate) async fn change_password(
     directory: &Directory,
     user: &str,
