@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use zeroize::Zeroizing;
 
+use crate::codes::result_code;
 use crate::error::{LdapError, format_diagnostic, remedy};
 use crate::message::{self, Entry, LdapResult, Response, Scope, SearchRequest};
 use crate::servers::ServerState;
@@ -54,7 +55,10 @@ impl Default for ConnectionLimits {
 
 /// Whether a result code indicates a problem of the server rather than of the request.
 pub(crate) fn is_server_unavailable(code: u32) -> bool {
-    matches!(code, 51 | 52 | 80)
+    matches!(
+        code,
+        result_code::BUSY | result_code::UNAVAILABLE | result_code::OTHER
+    )
 }
 
 /// The identity that a connection is bound as.
@@ -254,7 +258,7 @@ impl Connection {
     ) -> Result<LdapResult, LdapError> {
         if password.is_empty() || password.contains('\0') || name.is_empty() {
             return Ok(LdapResult {
-                code: 49,
+                code: result_code::INVALID_CREDENTIALS,
                 ..LdapResult::default()
             });
         }
@@ -287,7 +291,7 @@ impl Connection {
         });
         let outcome = outcome.await?;
         // Samba does not support this operation.
-        if outcome.code == 2 {
+        if outcome.code == result_code::PROTOCOL_ERROR {
             let sids = self.read_token_groups().await?;
             if !sids.is_empty() {
                 return Ok(BoundIdentity::Sids(sids));
@@ -373,7 +377,11 @@ impl Connection {
                     }
                 };
                 match outcome.code {
-                    4 if search.size_limit > 0 && found.len() == max_entries => return Ok(found),
+                    result_code::SIZE_LIMIT_EXCEEDED
+                        if search.size_limit > 0 && found.len() == max_entries =>
+                    {
+                        return Ok(found);
+                    }
                     _ => drop(this.require_success(outcome.clone(), "a search")?),
                 }
                 match outcome.next_page() {
@@ -407,7 +415,7 @@ impl Connection {
         outcome: LdapResult,
         operation: &'static str,
     ) -> Result<LdapResult, LdapError> {
-        if outcome.code == 0 {
+        if outcome.code == result_code::SUCCESS {
             return Ok(outcome);
         }
         Err(self.refusal_error(&outcome, operation))

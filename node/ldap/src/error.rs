@@ -1,5 +1,6 @@
 //! Errors of the LDAP client. Each is one line for the operator's log. The client adds no user name or password.
 
+use crate::codes::result_code;
 use crate::connection::is_server_unavailable;
 use castor_ldap_syntax::Server;
 
@@ -135,12 +136,24 @@ pub(crate) fn format_diagnostic(text: &str) -> String {
 
 pub(crate) fn remedy(code: u32) -> &'static str {
     match code {
-        1 | 50 => "; grant bind_dn permission to search",
-        3 | 4 | 11 => "; raise the server's limits for searches, or narrow base and filter",
-        8 | 13 => "; use ldaps:// or start_tls = true",
-        32 | 34 => "; check that base is an entry of this directory",
-        49 => "; check bind_dn and bind_password_file",
-        53 => "; the server does not allow this: its log may say why",
+        result_code::OPERATIONS_ERROR | result_code::INSUFFICIENT_ACCESS_RIGHTS => {
+            "; grant bind_dn permission to search"
+        }
+        result_code::TIME_LIMIT_EXCEEDED
+        | result_code::SIZE_LIMIT_EXCEEDED
+        | result_code::ADMIN_LIMIT_EXCEEDED => {
+            "; raise the server's limits for searches, or narrow base and filter"
+        }
+        result_code::STRONGER_AUTH_REQUIRED | result_code::CONFIDENTIALITY_REQUIRED => {
+            "; use ldaps:// or start_tls = true"
+        }
+        result_code::NO_SUCH_OBJECT | result_code::INVALID_DN_SYNTAX => {
+            "; check that base is an entry of this directory"
+        }
+        result_code::INVALID_CREDENTIALS => "; check bind_dn and bind_password_file",
+        result_code::UNWILLING_TO_PERFORM => {
+            "; the server does not allow this: its log may say why"
+        }
         _ => "",
     }
 }

@@ -7,6 +7,7 @@
 //! Servers are not trusted to be well-behaved: lengths are checked before reading, each operation has a deadline, and
 //! referrals are never followed. `docs/decisions/0028-own-ldap-client.md` explains why this is not a library.
 
+mod codes;
 mod connection;
 mod directory;
 mod error;

@@ -2,6 +2,7 @@
 
 use zeroize::Zeroizing;
 
+use crate::codes::op_tag;
 use castor_ldap_syntax::ber::{
     BOOLEAN, ENUMERATED, INTEGER, Malformed, OCTETS, Reader, SEQUENCE, SET, Writer,
 };
@@ -115,10 +116,12 @@ pub(crate) fn decode(message: &[u8]) -> Result<(i64, Response), Malformed> {
     let (tag, body) = message.next_element()?;
     let body = Reader::new(body);
     let response = match tag {
-        0x64 => Response::Entry(decode_entry(body)?),
-        0x73 => Response::Reference,
-        // Bind, search, modify and extended operation.
-        0x61 | 0x65 | 0x67 | 0x78 => Response::Done(decode_result(body, message)?),
+        op_tag::SEARCH_RESULT_ENTRY => Response::Entry(decode_entry(body)?),
+        op_tag::SEARCH_RESULT_REFERENCE => Response::Reference,
+        op_tag::BIND_RESPONSE
+        | op_tag::SEARCH_RESULT_DONE
+        | op_tag::MODIFY_RESPONSE
+        | op_tag::EXTENDED_RESPONSE => Response::Done(decode_result(body, message)?),
         _ => return Err(Malformed),
     };
     Ok((message_id, response))
@@ -196,7 +199,7 @@ pub(crate) fn encode_bind(message_id: i32, name: &str, password: &str) -> Zeroiz
     encode_request(
         message_id,
         name.len() + password.len(),
-        0x60,
+        op_tag::BIND_REQUEST,
         body,
         write_policy_control,
     )
@@ -243,7 +246,13 @@ pub(crate) fn encode_search(message_id: i32, search: &SearchRequest<'_>) -> Zero
             });
         });
     };
-    encode_request(message_id, 1_024, 0x63, body, write_paging_control)
+    encode_request(
+        message_id,
+        1_024,
+        op_tag::SEARCH_REQUEST,
+        body,
+        write_paging_control,
+    )
 }
 
 pub(crate) fn encode_start_tls(message_id: i32) -> Zeroizing<Vec<u8>> {
@@ -256,7 +265,7 @@ pub(crate) fn encode_who_am_i(message_id: i32) -> Zeroizing<Vec<u8>> {
 
 fn encode_extended(message_id: i32, operation: &str) -> Zeroizing<Vec<u8>> {
     let body = |out: &mut Writer| out.put(0x80, operation.as_bytes());
-    encode_request(message_id, 64, 0x77, body, |_| ())
+    encode_request(message_id, 64, op_tag::EXTENDED_REQUEST, body, |_| ())
 }
 
 /// Encodes a Modify request that deletes `old` and adds `new`.
@@ -282,7 +291,7 @@ pub(crate) fn encode_replace_value(
         });
     };
     let capacity = dn.len() + 2 * attribute.len() + old.len() + new.len();
-    encode_request(message_id, capacity, 0x66, body, |_| ())
+    encode_request(message_id, capacity, op_tag::MODIFY_REQUEST, body, |_| ())
 }
 
 /// Without `dn`, the request applies to the bound account.
@@ -305,7 +314,13 @@ pub(crate) fn encode_password_modify(
         });
     };
     let capacity = dn.map_or(0, str::len) + old.len() + new.len();
-    encode_request(message_id, capacity, 0x77, body, write_policy_control)
+    encode_request(
+        message_id,
+        capacity,
+        op_tag::EXTENDED_REQUEST,
+        body,
+        write_policy_control,
+    )
 }
 
 #[cfg(test)]

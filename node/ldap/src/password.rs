@@ -6,6 +6,7 @@
 
 use zeroize::Zeroizing;
 
+use crate::codes::{policy_error, result_code};
 use crate::connection::Connection;
 use crate::directory::{Directory, UserLookup, is_bound_as};
 use crate::error::{LdapError, format_diagnostic};
@@ -144,9 +145,10 @@ impl Directory {
                 write_password(&mut user_connection, Some(&ldap_user.entry), old, new).await
             }
             // A user who must change the password may not search. Active Directory already rejects the bind.
-            Err(LdapError::Refused { code: 50 | 53, .. }) => {
-                write_password(&mut user_connection, None, old, new).await
-            }
+            Err(LdapError::Refused {
+                code: result_code::INSUFFICIENT_ACCESS_RIGHTS | result_code::UNWILLING_TO_PERFORM,
+                ..
+            }) => write_password(&mut user_connection, None, old, new).await,
             Ok(UserLookup::NotFound | UserLookup::Ambiguous) => {
                 Ok(PasswordChangeResult::InvalidCredentials)
             }
@@ -171,7 +173,7 @@ async fn verify_old_password(
             );
             Ok(
                 (refusal.is_password_verified && must_change).then_some(match outcome.code {
-                    0 => ChangeActor::User,
+                    result_code::SUCCESS => ChangeActor::User,
                     _ => ChangeActor::SearchAccount,
                 }),
             )
@@ -258,18 +260,37 @@ fn classify_change(outcome: &LdapResult) -> Option<PasswordChangeResult> {
         _ => {}
     }
     Some(match (outcome.code, state::policy_error(outcome)) {
-        (0, _) => PasswordChangeResult::Changed,
-        (_, Some(1)) | (49, _) => PasswordChangeResult::InvalidCredentials,
-        (_, Some(5)) => PasswordChangeResult::PolicyViolation(PasswordViolation::TooSimple),
-        (_, Some(6)) => PasswordChangeResult::PolicyViolation(PasswordViolation::TooShort),
-        (_, Some(7)) => PasswordChangeResult::PolicyViolation(PasswordViolation::TooYoung),
-        (_, Some(8)) => PasswordChangeResult::PolicyViolation(PasswordViolation::UsedBefore),
-        (_, Some(9)) => PasswordChangeResult::PolicyViolation(PasswordViolation::TooLong),
-        (19, _) => PasswordChangeResult::PolicyViolation(violation()),
-        (8 | 13, _) => not_permitted("; use ldaps:// or start_tls = true"),
-        (_, Some(3)) | (50, _) => not_permitted(ACCESS_REMEDY),
-        (10, _) => not_permitted("; this server is read-only: add a writable one to urls"),
-        (2 | 53, _) => not_permitted(""),
+        (result_code::SUCCESS, _) => PasswordChangeResult::Changed,
+        (_, Some(policy_error::ACCOUNT_LOCKED)) | (result_code::INVALID_CREDENTIALS, _) => {
+            PasswordChangeResult::InvalidCredentials
+        }
+        (_, Some(policy_error::INSUFFICIENT_PASSWORD_QUALITY)) => {
+            PasswordChangeResult::PolicyViolation(PasswordViolation::TooSimple)
+        }
+        (_, Some(policy_error::PASSWORD_TOO_SHORT)) => {
+            PasswordChangeResult::PolicyViolation(PasswordViolation::TooShort)
+        }
+        (_, Some(policy_error::PASSWORD_TOO_YOUNG)) => {
+            PasswordChangeResult::PolicyViolation(PasswordViolation::TooYoung)
+        }
+        (_, Some(policy_error::PASSWORD_IN_HISTORY)) => {
+            PasswordChangeResult::PolicyViolation(PasswordViolation::UsedBefore)
+        }
+        (_, Some(policy_error::PASSWORD_TOO_LONG)) => {
+            PasswordChangeResult::PolicyViolation(PasswordViolation::TooLong)
+        }
+        (result_code::CONSTRAINT_VIOLATION, _) => {
+            PasswordChangeResult::PolicyViolation(violation())
+        }
+        (result_code::STRONGER_AUTH_REQUIRED | result_code::CONFIDENTIALITY_REQUIRED, _) => {
+            not_permitted("; use ldaps:// or start_tls = true")
+        }
+        (_, Some(policy_error::PASSWORD_MOD_NOT_ALLOWED))
+        | (result_code::INSUFFICIENT_ACCESS_RIGHTS, _) => not_permitted(ACCESS_REMEDY),
+        (result_code::REFERRAL, _) => {
+            not_permitted("; this server is read-only: add a writable one to urls")
+        }
+        (result_code::PROTOCOL_ERROR | result_code::UNWILLING_TO_PERFORM, _) => not_permitted(""),
         _ => return None,
     })
 }

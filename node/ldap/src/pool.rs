@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use deadpool::managed::{self, Metrics, PoolError, RecycleError, RecycleResult, TimeoutType};
 use zeroize::Zeroizing;
 
+use crate::codes::result_code;
 use crate::connection::Connection;
 use crate::error::LdapError;
 use crate::servers::{ServerSet, now};
@@ -98,7 +99,12 @@ impl managed::Manager for ConnectionManager {
         }
         let result = self.servers.connect(self.account.as_ref()).await;
         *bind_failure() = match &result {
-            Err(error @ LdapError::Refused { code: 49, .. }) => Some((now(), error.clone())),
+            Err(
+                error @ LdapError::Refused {
+                    code: result_code::INVALID_CREDENTIALS,
+                    ..
+                },
+            ) => Some((now(), error.clone())),
             _ => None,
         };
         if result.is_err() {
@@ -121,10 +127,10 @@ impl managed::Manager for ConnectionManager {
             return Err(RecycleError::message("not to be used again"));
         }
         // Probe first: a bind that times out cannot be retried on another server.
-        match server.has_recent_response() {
-            true => Ok(()),
-            false => connection.probe().await.map_err(RecycleError::Backend),
+        if !server.has_recent_response() {
+            connection.probe().await.map_err(RecycleError::Backend)?;
         }
+        Ok(())
     }
 }
 

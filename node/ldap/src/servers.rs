@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use rustls::ClientConfig;
 use tokio::time::timeout;
 
+use crate::codes::result_code;
 use crate::connection::{Connection, ConnectionLimits};
 use crate::error::LdapError;
 use crate::pool::SearchAccount;
@@ -136,7 +137,12 @@ impl ServerSet {
             match opened {
                 Ok(connection) => return Ok(connection),
                 // The other servers are replicas, so another attempt would only bring a lockout closer.
-                Err(error @ LdapError::Refused { code: 49, .. }) => return Err(error),
+                Err(
+                    error @ LdapError::Refused {
+                        code: result_code::INVALID_CREDENTIALS,
+                        ..
+                    },
+                ) => return Err(error),
                 Err(error) => {
                     server.record_failure();
                     // Log reference: logins/directory
@@ -186,7 +192,10 @@ impl ServerSet {
                         tracing::info!(server = %server.server, "an LDAP server is available again");
                     }
                     // Further probes could lock the search account. The next request reports the error.
-                    Err(LdapError::Refused { code: 49, .. }) => server.record_response(),
+                    Err(LdapError::Refused {
+                        code: result_code::INVALID_CREDENTIALS,
+                        ..
+                    }) => server.record_response(),
                     Err(_) => server.record_failure(),
                 }
             });

@@ -7,6 +7,7 @@
 //! The state is safe to show to the user only if [`BindRejection::is_password_verified`] is set. It is never set for a
 //! lockout.
 
+use crate::codes::{policy_error, result_code};
 use crate::message::{Entry, LdapResult, PASSWORD_POLICY_OID};
 use castor_ldap_syntax::ber::{Reader, SEQUENCE, integer};
 
@@ -67,6 +68,9 @@ pub enum BindStatus {
 /// 389 Directory Server also sends these two controls, which predate the password policy control.
 const PASSWORD_EXPIRED_OID: &str = "2.16.840.1.113730.3.4.4";
 const PASSWORD_EXPIRING_OID: &str = "2.16.840.1.113730.3.4.5";
+
+/// A flag in Active Directory's `userAccountControl`.
+const UAC_ACCOUNT_DISABLE: u32 = 2;
 
 const AD_ERROR_PREFIX: &str = "AcceptSecurityContext error, data ";
 
@@ -161,7 +165,7 @@ pub fn is_disabled(entry: &Entry) -> bool {
             .text(name)
             .is_some_and(|text| text.eq_ignore_ascii_case("true"))
     };
-    control.is_some_and(|control| control & 2 != 0)
+    control.is_some_and(|control| control & UAC_ACCOUNT_DISABLE != 0)
         || is_true("nsAccountLock")
         // eDirectory and OpenDJ, respectively.
         || is_true("loginDisabled")
@@ -183,11 +187,15 @@ pub fn classify_bind(outcome: &LdapResult) -> BindStatus {
         })
     };
     match outcome.code {
-        0 if policy.error == Some(2) => rejection(RejectionReason::MustChange, true),
-        0 if outcome.control(PASSWORD_EXPIRED_OID).is_some() && policy.grace_logins.is_none() => {
+        result_code::SUCCESS if policy.error == Some(policy_error::CHANGE_AFTER_RESET) => {
             rejection(RejectionReason::MustChange, true)
         }
-        0 => {
+        result_code::SUCCESS
+            if outcome.control(PASSWORD_EXPIRED_OID).is_some() && policy.grace_logins.is_none() =>
+        {
+            rejection(RejectionReason::MustChange, true)
+        }
+        result_code::SUCCESS => {
             let seconds = || {
                 let text = std::str::from_utf8(outcome.control(PASSWORD_EXPIRING_OID)?).ok()?;
                 text.trim().parse().ok()
@@ -201,18 +209,22 @@ pub fn classify_bind(outcome: &LdapResult) -> BindStatus {
             };
             BindStatus::Accepted(grace_logins.or_else(expires))
         }
-        49 => match (
+        result_code::INVALID_CREDENTIALS => match (
             parse_ad_error(&outcome.diagnostic),
             match_diagnostic(&outcome.diagnostic),
         ) {
-            (Some((reason, is_password_verified)), _) => rejection(reason, is_password_verified),
+            (Some(rejection), _) => BindStatus::Refused(rejection),
             // Checked before the controls, because FreeIPA sends them without having checked the
             // password.
             (None, Some(reason)) => rejection(reason, false),
             (None, None) => match policy.error {
-                Some(0) => rejection(RejectionReason::PasswordExpired, true),
-                Some(1) => rejection(RejectionReason::Locked, false),
-                Some(2) => rejection(RejectionReason::MustChange, true),
+                Some(policy_error::PASSWORD_EXPIRED) => {
+                    rejection(RejectionReason::PasswordExpired, true)
+                }
+                Some(policy_error::ACCOUNT_LOCKED) => rejection(RejectionReason::Locked, false),
+                Some(policy_error::CHANGE_AFTER_RESET) => {
+                    rejection(RejectionReason::MustChange, true)
+                }
                 _ if outcome.diagnostic.contains("password expired!") => {
                     rejection(RejectionReason::PasswordExpired, true)
                 }
@@ -220,15 +232,19 @@ pub fn classify_bind(outcome: &LdapResult) -> BindStatus {
             },
         },
         // Some servers return this for an unknown user.
-        32 => rejection(RejectionReason::WrongPassword, false),
-        19 => rejection(RejectionReason::Locked, false),
-        48 | 53 => match classify_unwilling(&outcome.diagnostic) {
-            Some(RejectionReason::NotAllowed) if outcome.code == 48 => {
-                rejection(RejectionReason::NoPassword, false)
+        result_code::NO_SUCH_OBJECT => rejection(RejectionReason::WrongPassword, false),
+        result_code::CONSTRAINT_VIOLATION => rejection(RejectionReason::Locked, false),
+        result_code::INAPPROPRIATE_AUTHENTICATION | result_code::UNWILLING_TO_PERFORM => {
+            match classify_unwilling(&outcome.diagnostic) {
+                Some(RejectionReason::NotAllowed)
+                    if outcome.code == result_code::INAPPROPRIATE_AUTHENTICATION =>
+                {
+                    rejection(RejectionReason::NoPassword, false)
+                }
+                Some(reason) => rejection(reason, false),
+                None => BindStatus::Unknown,
             }
-            Some(reason) => rejection(reason, false),
-            None => BindStatus::Unknown,
-        },
+        }
         _ => BindStatus::Unknown,
     }
 }
@@ -263,10 +279,10 @@ fn classify_unwilling(diagnostic: &str) -> Option<RejectionReason> {
     })
 }
 
-fn parse_ad_error(diagnostic: &str) -> Option<(RejectionReason, bool)> {
+fn parse_ad_error(diagnostic: &str) -> Option<BindRejection> {
     let (_, rest) = diagnostic.split_once(AD_ERROR_PREFIX)?;
     let number = rest.split(|c: char| !c.is_ascii_hexdigit()).next()?;
-    Some(match number {
+    let (reason, is_password_verified) = match number {
         "530" => (RejectionReason::OutsideHours, true),
         "531" => (RejectionReason::InvalidWorkstation, true),
         "532" => (RejectionReason::PasswordExpired, true),
@@ -275,6 +291,10 @@ fn parse_ad_error(diagnostic: &str) -> Option<(RejectionReason, bool)> {
         "773" => (RejectionReason::MustChange, true),
         "775" => (RejectionReason::Locked, false),
         _ => (RejectionReason::WrongPassword, false),
+    };
+    Some(BindRejection {
+        reason,
+        is_password_verified,
     })
 }
 

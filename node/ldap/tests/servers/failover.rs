@@ -32,8 +32,8 @@ async fn logins_fail_over_when_the_first_server_hangs() {
         for file in ["cert.pem", "key.pem"] {
             std::fs::copy(one.path().join(file), two.path().join(file)).unwrap();
         }
-        let first_server = start_openldap(one.path(), (first, security), "=xw").await;
-        let _second_server = start_openldap(two.path(), (second, security), "=xw").await;
+        let first_server = start_openldap(one.path(), first, security, "=xw").await;
+        let _second_server = start_openldap(two.path(), second, security, "=xw").await;
         let mut ldap_settings = settings(first, security, &tls);
         ldap_settings.servers.push(Server {
             port: second.port(),

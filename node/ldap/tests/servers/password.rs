@@ -74,7 +74,8 @@ fn users_ldif() -> String {
 /// `rights` is the search account's access to `userPassword`, in slapd syntax.
 pub(crate) async fn start_openldap(
     folder: &Path,
-    (address, security): (SocketAddr, Security),
+    address: SocketAddr,
+    security: Security,
     rights: &str,
 ) -> ServerProcess {
     let file = folder.join("slapd.conf");
@@ -119,7 +120,7 @@ async fn password_change_follows_the_password_policy() {
     let folder = tempfile::tempdir().unwrap();
     let address = free_address();
     let tls = issue_certificate(folder.path(), address.ip());
-    let _server = start_openldap(folder.path(), (address, Security::Tls), "=xw").await;
+    let _server = start_openldap(folder.path(), address, Security::Tls, "=xw").await;
     let mut ldap_settings = settings(address, Security::Tls, &tls);
     ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
     ldap_settings.account = account(&format!("cn=castor,{SUFFIX}"));
@@ -192,7 +193,7 @@ async fn wrong_old_password_causes_one_failed_bind() {
     let address = free_address();
     let tls = issue_certificate(folder.path(), address.ip());
     // Two wrong passwords lock an account here.
-    let _server = start_openldap(folder.path(), (address, Security::Tls), "=xw").await;
+    let _server = start_openldap(folder.path(), address, Security::Tls, "=xw").await;
     let mut ldap_settings = settings(address, Security::Tls, &tls);
     ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
     ldap_settings.account = account(&format!("cn=castor,{SUFFIX}"));
@@ -213,7 +214,7 @@ async fn only_expired_passwords_need_the_search_account() {
     let folder = tempfile::tempdir().unwrap();
     let address = free_address();
     let tls = issue_certificate(folder.path(), address.ip());
-    let _server = start_openldap(folder.path(), (address, Security::Tls), "none").await;
+    let _server = start_openldap(folder.path(), address, Security::Tls, "none").await;
     let ldap_settings = || {
         let mut ldap_settings = settings(address, Security::Tls, &tls);
         ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
