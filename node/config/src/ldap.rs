@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use castor_ldap_syntax::{Server, dn, filter};
+use castor_ldap_syntax::{LdapServer, dn, filter};
 use serde::Deserialize;
 
 use super::types::Period;
@@ -184,14 +184,14 @@ impl Directory {
     ///
     /// # Errors
     /// What is wrong with a URL.
-    pub fn servers(&self) -> Result<Vec<Server>, String> {
+    pub fn servers(&self) -> Result<Vec<LdapServer>, String> {
         let servers = self
             .urls
             .iter()
-            .map(|url| Server::parse(url, self.start_tls));
-        let servers: Vec<Server> = servers.collect::<Result<_, _>>()?;
-        let is_open = |server: &&Server| {
-            server.security == castor_ldap_syntax::Security::Plain && !server.is_local()
+            .map(|url| LdapServer::parse(url, self.start_tls));
+        let servers: Vec<LdapServer> = servers.collect::<Result<_, _>>()?;
+        let is_open = |server: &&LdapServer| {
+            server.tls_mode == castor_ldap_syntax::TlsMode::Plain && !server.is_local()
         };
         match servers.iter().find(is_open) {
             Some(server) => Err(format!(
@@ -241,7 +241,8 @@ impl Directory {
         if self.base.all().is_empty() {
             return Err(("base", "is empty: set the base DN of the users".to_owned()));
         }
-        let filter = filter::Template::parse(&self.filter).map_err(|says| ("filter", says))?;
+        let filter =
+            filter::FilterTemplate::parse(&self.filter).map_err(|says| ("filter", says))?;
         if !filter.has_user() {
             return Err((
                 "filter",
@@ -249,10 +250,10 @@ impl Directory {
             ));
         }
         if let Some(bind_as) = &self.bind_as {
-            dn::Template::parse(bind_as).map_err(|says| ("bind_as", says))?;
+            dn::BindNameTemplate::parse(bind_as).map_err(|says| ("bind_as", says))?;
         }
         if let Some(groups) = &self.groups {
-            let filter = filter::Template::parse(&groups.filter);
+            let filter = filter::FilterTemplate::parse(&groups.filter);
             let filter = filter.map_err(|says| ("groups.filter", says))?;
             let told = |attribute: &String| {
                 let name = attribute

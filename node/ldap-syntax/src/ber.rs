@@ -4,46 +4,46 @@ use zeroize::Zeroizing;
 
 pub const BOOLEAN: u8 = 0x01;
 pub const INTEGER: u8 = 0x02;
-pub const OCTETS: u8 = 0x04;
+pub const OCTET_STRING: u8 = 0x04;
 pub const ENUMERATED: u8 = 0x0a;
 pub const SEQUENCE: u8 = 0x30;
 pub const SET: u8 = 0x31;
 
 /// Longest length field that is accepted: four bytes.
-const LENGTH_BYTES_MAX: usize = 4;
+const MAX_LENGTH_BYTES: usize = 4;
 
 /// The bytes are not valid LDAP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Malformed;
+pub struct DecodeError;
 
 /// The number of bytes of tag and length, and the length of the contents; `None` when more bytes
 /// are needed.
-pub fn head(bytes: &[u8]) -> Result<Option<(usize, usize)>, Malformed> {
+pub fn decode_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, DecodeError> {
     let Some([tag, first]) = bytes.first_chunk::<2>() else {
         return Ok(None);
     };
     if tag & 0x1f == 0x1f {
-        return Err(Malformed);
+        return Err(DecodeError);
     }
-    let more = usize::from(first & 0x7f);
+    let count = usize::from(first & 0x7f);
     if first & 0x80 == 0 {
-        return Ok(Some((2, more)));
+        return Ok(Some((2, count)));
     }
-    if !(1..=LENGTH_BYTES_MAX).contains(&more) {
-        return Err(Malformed);
+    if !(1..=MAX_LENGTH_BYTES).contains(&count) {
+        return Err(DecodeError);
     }
-    let length = bytes.get(2..2 + more).map(|bytes| {
+    let length = bytes.get(2..2 + count).map(|bytes| {
         let add = |sum: usize, byte: &u8| sum << 8 | usize::from(*byte);
-        (2 + more, bytes.iter().fold(0, add))
+        (2 + count, bytes.iter().fold(0, add))
     });
     Ok(length)
 }
 
 /// Reads element after element.
 #[derive(Debug, Clone, Copy)]
-pub struct Reader<'a>(&'a [u8]);
+pub struct BerReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> BerReader<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
@@ -53,30 +53,30 @@ impl<'a> Reader<'a> {
     }
 
     /// The next element: its tag and its contents.
-    pub fn next_element(&mut self) -> Result<(u8, &'a [u8]), Malformed> {
-        let (head, length) = head(self.0)?.ok_or(Malformed)?;
-        let tag = *self.0.first().ok_or(Malformed)?;
-        let rest = self.0.get(head..).ok_or(Malformed)?;
-        let (value, rest) = rest.split_at_checked(length).ok_or(Malformed)?;
+    pub fn next_element(&mut self) -> Result<(u8, &'a [u8]), DecodeError> {
+        let (header_length, length) = decode_header(self.0)?.ok_or(DecodeError)?;
+        let tag = *self.0.first().ok_or(DecodeError)?;
+        let rest = self.0.get(header_length..).ok_or(DecodeError)?;
+        let (value, rest) = rest.split_at_checked(length).ok_or(DecodeError)?;
         self.0 = rest;
         Ok((tag, value))
     }
 
     /// The next element, which must have this tag.
-    pub fn element(&mut self, tag: u8) -> Result<&'a [u8], Malformed> {
+    pub fn element(&mut self, tag: u8) -> Result<&'a [u8], DecodeError> {
         match self.next_element()? {
             (found, value) if found == tag => Ok(value),
-            _ => Err(Malformed),
+            _ => Err(DecodeError),
         }
     }
 
     /// The same, as a reader of its contents.
-    pub fn inside(&mut self, tag: u8) -> Result<Self, Malformed> {
+    pub fn constructed(&mut self, tag: u8) -> Result<Self, DecodeError> {
         self.element(tag).map(Self)
     }
 
     /// The next element if it has this tag.
-    pub fn optional(&mut self, tag: u8) -> Result<Option<&'a [u8]>, Malformed> {
+    pub fn optional(&mut self, tag: u8) -> Result<Option<&'a [u8]>, DecodeError> {
         if self.0.first() == Some(&tag) {
             self.element(tag).map(Some)
         } else {
@@ -84,20 +84,20 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub fn integer(&mut self, tag: u8) -> Result<i64, Malformed> {
+    pub fn integer(&mut self, tag: u8) -> Result<i64, DecodeError> {
         integer(self.element(tag)?)
     }
 
     /// Text; bytes that are not UTF-8 are replaced.
-    pub fn text(&mut self, tag: u8) -> Result<String, Malformed> {
+    pub fn text(&mut self, tag: u8) -> Result<String, DecodeError> {
         Ok(String::from_utf8_lossy(self.element(tag)?).into_owned())
     }
 }
 
-pub fn integer(bytes: &[u8]) -> Result<i64, Malformed> {
-    let (first, rest) = bytes.split_first().ok_or(Malformed)?;
+pub fn integer(bytes: &[u8]) -> Result<i64, DecodeError> {
+    let (first, rest) = bytes.split_first().ok_or(DecodeError)?;
     if rest.len() > 7 {
-        return Err(Malformed);
+        return Err(DecodeError);
     }
     let signed = i64::from(i8::from_ne_bytes([*first]));
     Ok(rest
@@ -107,12 +107,12 @@ pub fn integer(bytes: &[u8]) -> Result<i64, Malformed> {
 
 /// Writes elements; the buffer is wiped when dropped, because it may contain a password.
 #[derive(Debug)]
-pub struct Writer(Zeroizing<Vec<u8>>);
+pub struct BerWriter(Zeroizing<Vec<u8>>);
 
-impl Writer {
+impl BerWriter {
     /// With space for this many bytes: a buffer that has to grow leaves behind a copy that is not
     /// wiped.
-    pub fn with_room(bytes: usize) -> Self {
+    pub fn with_capacity(bytes: usize) -> Self {
         Self(Zeroizing::new(Vec::with_capacity(bytes)))
     }
 
@@ -121,19 +121,19 @@ impl Writer {
     }
 
     pub fn put(&mut self, tag: u8, value: &[u8]) {
-        self.nested(tag, |inside| inside.0.extend_from_slice(value));
+        self.constructed(tag, |contents| contents.0.extend_from_slice(value));
     }
 
     pub fn integer(&mut self, tag: u8, number: i64) {
         let bytes = number.to_be_bytes();
         // The shortest form that keeps the sign.
-        let is_spare = |pair: &[u8]| matches!(pair, [0, next] if next & 0x80 == 0);
-        let is_negative_spare = |pair: &[u8]| matches!(pair, [0xff, next] if next & 0x80 != 0);
-        let spare = bytes
+        let is_zero_padding = |pair: &[u8]| matches!(pair, [0, next] if next & 0x80 == 0);
+        let is_sign_padding = |pair: &[u8]| matches!(pair, [0xff, next] if next & 0x80 != 0);
+        let padding = bytes
             .windows(2)
-            .take_while(|pair| is_spare(pair) || is_negative_spare(pair))
+            .take_while(|pair| is_zero_padding(pair) || is_sign_padding(pair))
             .count();
-        self.put(tag, bytes.get(spare..).unwrap_or(&bytes));
+        self.put(tag, bytes.get(padding..).unwrap_or(&bytes));
     }
 
     pub fn boolean(&mut self, value: bool) {
@@ -141,22 +141,22 @@ impl Writer {
     }
 
     /// An element with others inside.
-    pub fn nested(&mut self, tag: u8, inside: impl FnOnce(&mut Self)) {
+    pub fn constructed(&mut self, tag: u8, write_contents: impl FnOnce(&mut Self)) {
         self.0.push(tag);
-        let begin = self.0.len();
-        inside(self);
-        let length = self.0.len() - begin;
+        let start = self.0.len();
+        write_contents(self);
+        let length = self.0.len() - start;
         let bytes = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
-        let shown = bytes.iter().skip_while(|byte| **byte == 0).copied();
-        let shown: Vec<u8> = shown.collect();
-        let length: Vec<u8> = match shown.as_slice() {
+        let significant = bytes.iter().skip_while(|byte| **byte == 0).copied();
+        let significant: Vec<u8> = significant.collect();
+        let length: Vec<u8> = match significant.as_slice() {
             [] => vec![0],
             [short] if *short < 0x80 => vec![*short],
             long => std::iter::once(0x80 | long.len() as u8)
                 .chain(long.iter().copied())
                 .collect(),
         };
-        self.0.splice(begin..begin, length);
+        self.0.splice(start..start, length);
     }
 }
 
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_lengths_come_back_as_they_went() {
+    fn integers_and_lengths_round_trip() {
         for number in [
             0,
             1,
@@ -180,23 +180,29 @@ mod tests {
             i64::MAX,
             i64::MIN,
         ] {
-            let mut writer = Writer::with_room(16);
+            let mut writer = BerWriter::with_capacity(16);
             writer.integer(INTEGER, number);
             let bytes = writer.finish();
-            assert_eq!(Reader::new(&bytes).integer(INTEGER), Ok(number));
+            assert_eq!(BerReader::new(&bytes).integer(INTEGER), Ok(number));
         }
         for length in [0, 1, 127, 128, 255, 256, 70_000] {
-            let mut writer = Writer::with_room(16);
-            writer.nested(SEQUENCE, |inside| inside.put(OCTETS, &vec![7; length]));
+            let mut writer = BerWriter::with_capacity(16);
+            writer.constructed(SEQUENCE, |contents| {
+                contents.put(OCTET_STRING, &vec![7; length])
+            });
             let bytes = writer.finish();
-            let mut reader = Reader::new(&bytes);
-            let value = reader.inside(SEQUENCE).unwrap().element(OCTETS).unwrap();
+            let mut reader = BerReader::new(&bytes);
+            let value = reader
+                .constructed(SEQUENCE)
+                .unwrap()
+                .element(OCTET_STRING)
+                .unwrap();
             assert_eq!((value.len(), reader.is_empty()), (length, true));
         }
     }
 
     #[test]
-    fn what_claims_more_than_there_is_ends() {
+    fn truncated_or_unsupported_elements_are_rejected() {
         for bytes in [
             &[0x04][..],
             &[0x04, 5, 1],
@@ -206,8 +212,8 @@ mod tests {
             &[0x1f, 1, 0],
         ] {
             assert_eq!(
-                Reader::new(bytes).next_element(),
-                Err(Malformed),
+                BerReader::new(bytes).next_element(),
+                Err(DecodeError),
                 "{bytes:?}"
             );
         }
@@ -215,10 +221,10 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
-            let mut reader = Reader::new(&bytes);
-            while let Ok((_, inside)) = reader.next_element() {
-                let _ = integer(inside);
+        fn decoding_never_panics(bytes: Vec<u8>) {
+            let mut reader = BerReader::new(&bytes);
+            while let Ok((_, contents)) = reader.next_element() {
+                let _ = integer(contents);
             }
         }
     }

@@ -3,73 +3,78 @@
 
 /// The name that a person binds with, made from what they typed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Template {
-    before: String,
-    after: String,
+pub struct BindNameTemplate {
+    prefix: String,
+    suffix: String,
     is_dn: bool,
 }
 
-impl Template {
+impl BindNameTemplate {
     /// Reads `uid={user},ou=people,…`, `{user}@example.edu` or `EXAMPLE\{user}`; also with `{0}`, `%u` or `%s`.
     ///
     /// # Errors
     /// What is wrong with the template.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let marks = ["{user}", "{0}", "%u", "%s"];
-        let found = marks.iter().find_map(|mark| text.split_once(mark));
-        let Some((before, after)) = found else {
+        let placeholders = ["{user}", "{0}", "%u", "%s"];
+        let found = placeholders
+            .iter()
+            .find_map(|placeholder| text.split_once(placeholder));
+        let Some((prefix, suffix)) = found else {
             return Err("has no {user}: all users would log in as the same entry".to_owned());
         };
-        if marks.iter().any(|mark| after.contains(mark)) {
+        if placeholders
+            .iter()
+            .any(|placeholder| suffix.contains(placeholder))
+        {
             return Err("has {user} twice".to_owned());
         }
         Ok(Self {
-            before: before.to_owned(),
-            after: after.to_owned(),
-            is_dn: before.contains('='),
+            prefix: prefix.to_owned(),
+            suffix: suffix.to_owned(),
+            is_dn: prefix.contains('='),
         })
     }
 
     /// Puts a user name into the placeholder.
-    pub fn fill(&self, user: &str) -> String {
-        let (before, after) = (&self.before, &self.after);
+    pub fn render(&self, user: &str) -> String {
+        let (prefix, suffix) = (&self.prefix, &self.suffix);
         if self.is_dn {
-            format!("{before}{}{after}", escaped(user))
+            format!("{prefix}{}{suffix}", escape_value(user))
         } else {
-            format!("{before}{user}{after}")
+            format!("{prefix}{user}{suffix}")
         }
     }
 }
 
 /// Escapes a value for use in a DN.
-pub fn escaped(value: &str) -> String {
+pub fn escape_value(value: &str) -> String {
     let mut out = String::with_capacity(value.len());
     let last = value.len().saturating_sub(1);
-    for (at, letter) in value.char_indices() {
-        match letter {
+    for (index, character) in value.char_indices() {
+        match character {
             '\0' => out.push_str("\\00"),
-            '"' | '+' | ',' | ';' | '<' | '>' | '\\' | '=' => out.extend(['\\', letter]),
-            '#' if at == 0 => out.push_str("\\#"),
-            ' ' if at == 0 || at == last => out.push_str("\\ "),
-            _ => out.push(letter),
+            '"' | '+' | ',' | ';' | '<' | '>' | '\\' | '=' => out.extend(['\\', character]),
+            '#' if index == 0 => out.push_str("\\#"),
+            ' ' if index == 0 || index == last => out.push_str("\\ "),
+            _ => out.push(character),
         }
     }
     out
 }
 
 /// A DN in one spelling: in lower case, and without blanks next to commas and equal signs.
-pub fn folded(dn: &str) -> String {
+pub fn normalize(dn: &str) -> String {
     let mut out = String::with_capacity(dn.len());
     let mut is_escaped = false;
-    for letter in dn.trim().chars().flat_map(char::to_lowercase) {
-        if letter == ' ' && !is_escaped && out.ends_with([',', '=', '+']) {
+    for character in dn.trim().chars().flat_map(char::to_lowercase) {
+        if character == ' ' && !is_escaped && out.ends_with([',', '=', '+']) {
             continue;
         }
-        if matches!(letter, ',' | '=' | '+') && !is_escaped {
+        if matches!(character, ',' | '=' | '+') && !is_escaped {
             out.truncate(out.trim_end_matches(' ').len());
         }
-        is_escaped = letter == '\\' && !is_escaped;
-        out.push(letter);
+        is_escaped = character == '\\' && !is_escaped;
+        out.push(character);
     }
     out
 }
@@ -79,30 +84,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_put_in_so_that_they_stay_one_value() {
-        let dn = Template::parse("uid={user},ou=people,dc=example").unwrap();
-        assert_eq!(dn.fill("ada"), "uid=ada,ou=people,dc=example");
+    fn username_is_escaped_in_a_dn() {
+        let dn = BindNameTemplate::parse("uid={user},ou=people,dc=example").unwrap();
+        assert_eq!(dn.render("ada"), "uid=ada,ou=people,dc=example");
         assert_eq!(
-            dn.fill("a,ou=x+b=\"c"),
+            dn.render("a,ou=x+b=\"c"),
             "uid=a\\,ou\\=x\\+b\\=\\\"c,ou=people,dc=example"
         );
-        assert_eq!(dn.fill(" #a "), "uid=\\ #a\\ ,ou=people,dc=example");
-        let upn = Template::parse("%s@example.edu").unwrap();
-        assert_eq!(upn.fill("ada"), "ada@example.edu");
+        assert_eq!(dn.render(" #a "), "uid=\\ #a\\ ,ou=people,dc=example");
+        let upn = BindNameTemplate::parse("%s@example.edu").unwrap();
+        assert_eq!(upn.render("ada"), "ada@example.edu");
         assert_eq!(
-            Template::parse("EXAMPLE\\{0}").unwrap().fill("ada"),
+            BindNameTemplate::parse("EXAMPLE\\{0}")
+                .unwrap()
+                .render("ada"),
             "EXAMPLE\\ada"
         );
-        assert!(Template::parse("uid=ada").is_err());
-        assert!(Template::parse("{user}{user}").is_err());
+        assert!(BindNameTemplate::parse("uid=ada").is_err());
+        assert!(BindNameTemplate::parse("{user}{user}").is_err());
     }
 
     #[test]
-    fn two_spellings_are_one_name() {
+    fn normalization_ignores_case_and_spaces() {
         assert_eq!(
-            folded("CN=Ada L , OU = People"),
-            folded("cn=ada l,ou=people")
+            normalize("CN=Ada L , OU = People"),
+            normalize("cn=ada l,ou=people")
         );
-        assert_ne!(folded("cn=a\\,ou=b"), folded("cn=a,ou=b"));
+        assert_ne!(normalize("cn=a\\,ou=b"), normalize("cn=a,ou=b"));
     }
 }

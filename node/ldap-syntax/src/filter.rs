@@ -3,14 +3,26 @@
 //! A name is inserted as a value and never as text, so no character in it has a special meaning, and nothing has to
 //! be escaped.
 
-use crate::ber::{OCTETS, SEQUENCE, Writer};
+use crate::ber::{BerWriter, OCTET_STRING, SEQUENCE};
+
+// The tags of `Filter` (RFC 4511, section 4.5.1).
+const AND: u8 = 0xa0;
+const OR: u8 = 0xa1;
+const NOT: u8 = 0xa2;
+const EQUALITY_MATCH: u8 = 0xa3;
+const SUBSTRINGS: u8 = 0xa4;
+const GREATER_OR_EQUAL: u8 = 0xa5;
+const LESS_OR_EQUAL: u8 = 0xa6;
+const PRESENT: u8 = 0x87;
+const APPROX_MATCH: u8 = 0xa8;
+const EXTENSIBLE_MATCH: u8 = 0xa9;
 
 /// Deepest nesting of filters.
-const DEPTH_MAX: usize = 16;
+const MAX_DEPTH: usize = 16;
 
 /// The values for the placeholders of a filter.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Values<'a> {
+pub struct FilterValues<'a> {
     /// For `{user}`.
     pub user: &'a str,
     /// For `{dn}`.
@@ -19,35 +31,35 @@ pub struct Values<'a> {
 
 /// A filter with placeholders.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Template(Node);
+pub struct FilterTemplate(Filter);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Node {
+enum Filter {
     /// Tag and parts: and, or, not.
-    Set(u8, Vec<Self>),
+    Logical(u8, Vec<Self>),
     /// Tag, attribute and value.
-    Compare(u8, String, Text),
+    Comparison(u8, String, AssertionValue),
     Present(String),
     /// Attribute, and the texts before, between and after the asterisks.
-    Parts(String, Vec<Text>),
-    Rule {
+    Substrings(String, Vec<AssertionValue>),
+    ExtensibleMatch {
         rule: Option<String>,
         attribute: Option<String>,
-        value: Text,
-        with_dn: bool,
+        value: AssertionValue,
+        dn_attributes: bool,
     },
 }
 
-type Text = Vec<Piece>;
+type AssertionValue = Vec<ValueSegment>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Piece {
-    Bytes(Vec<u8>),
+enum ValueSegment {
+    Literal(Vec<u8>),
     User,
     Dn,
 }
 
-impl Template {
+impl FilterTemplate {
     /// Parses a filter. `{user}` (also `{0}` and `%u`) stands for the name that a person typed, `{dn}` for an
     /// entry.
     ///
@@ -56,13 +68,13 @@ impl Template {
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         // A single comparison may lack its parentheses.
-        let whole = if text.starts_with('(') {
+        let parenthesized = if text.starts_with('(') {
             text.to_owned()
         } else {
             format!("({text})")
         };
-        let mut parser = Parser(&whole);
-        let node = parser.node(0)?;
+        let mut parser = FilterParser(&parenthesized);
+        let node = parser.parse_filter(0)?;
         match parser.0.trim() {
             "" => Ok(Self(node)),
             rest => Err(format!("unexpected {rest:?} after the end of the filter")),
@@ -70,101 +82,115 @@ impl Template {
     }
 
     /// Matches every entry.
-    pub fn everything() -> Self {
+    pub fn match_all() -> Self {
         Self::present("objectClass")
     }
 
     /// Matches every entry with this attribute.
     pub fn present(attribute: &str) -> Self {
-        Self(Node::Present(attribute.to_owned()))
+        Self(Filter::Present(attribute.to_owned()))
     }
 
     /// Matches when `attribute` has one of these values.
     pub fn any_of(attribute: &str, values: impl Iterator<Item = Vec<u8>>) -> Self {
-        let equal = |value| Node::Compare(0xa3, attribute.to_owned(), vec![Piece::Bytes(value)]);
-        Self(Node::Set(0xa1, values.map(equal).collect()))
+        let equal = |value| {
+            Filter::Comparison(
+                EQUALITY_MATCH,
+                attribute.to_owned(),
+                vec![ValueSegment::Literal(value)],
+            )
+        };
+        Self(Filter::Logical(OR, values.map(equal).collect()))
     }
 
     /// Whether the filter contains a user name.
     pub fn has_user(&self) -> bool {
-        self.0.has(&Piece::User)
+        self.0.contains(&ValueSegment::User)
     }
 
     /// The attributes of which one must be the typed name; `None` when the filter finds names in another way.
-    pub fn named_by(&self) -> Option<Vec<&str>> {
+    pub fn username_attributes(&self) -> Option<Vec<&str>> {
         let mut names = Vec::new();
-        self.0.named_by(&mut names).then_some(names)
+        self.0
+            .collect_username_attributes(&mut names)
+            .then_some(names)
     }
 
     /// Whether the filter contains the DN of an entry.
     pub fn has_dn(&self) -> bool {
-        self.0.has(&Piece::Dn)
+        self.0.contains(&ValueSegment::Dn)
     }
 
-    pub fn write(&self, out: &mut Writer, values: &Values<'_>) {
+    pub fn write(&self, out: &mut BerWriter, values: &FilterValues<'_>) {
         self.0.write(out, values);
     }
 }
 
-impl Node {
-    fn has(&self, piece: &Piece) -> bool {
+impl Filter {
+    fn contains(&self, segment: &ValueSegment) -> bool {
         match self {
-            Self::Set(_, nodes) => nodes.iter().any(|node| node.has(piece)),
-            Self::Compare(_, _, value) | Self::Rule { value, .. } => value.contains(piece),
-            Self::Parts(_, parts) => parts.iter().any(|part| part.contains(piece)),
+            Self::Logical(_, nodes) => nodes.iter().any(|node| node.contains(segment)),
+            Self::Comparison(_, _, value) | Self::ExtensibleMatch { value, .. } => {
+                value.contains(segment)
+            }
+            Self::Substrings(_, parts) => parts.iter().any(|part| part.contains(segment)),
             Self::Present(_) => false,
         }
     }
 
-    fn named_by<'a>(&'a self, names: &mut Vec<&'a str>) -> bool {
+    fn collect_username_attributes<'a>(&'a self, names: &mut Vec<&'a str>) -> bool {
         match self {
-            Self::Set(0xa0 | 0xa1, nodes) => nodes.iter().all(|node| node.named_by(names)),
-            Self::Compare(0xa3, attribute, value) if *value == [Piece::User] => {
+            Self::Logical(AND | OR, nodes) => nodes
+                .iter()
+                .all(|node| node.collect_username_attributes(names)),
+            Self::Comparison(EQUALITY_MATCH, attribute, value)
+                if *value == [ValueSegment::User] =>
+            {
                 names.push(attribute);
                 true
             }
-            other => !other.has(&Piece::User),
+            other => !other.contains(&ValueSegment::User),
         }
     }
 
-    fn write(&self, out: &mut Writer, values: &Values<'_>) {
-        let text = |text: &Text| {
-            let pieces = text.iter().map(|piece| match piece {
-                Piece::Bytes(bytes) => bytes.as_slice(),
-                Piece::User => values.user.as_bytes(),
-                Piece::Dn => values.dn.as_bytes(),
+    fn write(&self, out: &mut BerWriter, values: &FilterValues<'_>) {
+        let text = |text: &AssertionValue| {
+            let segments = text.iter().map(|segment| match segment {
+                ValueSegment::Literal(bytes) => bytes.as_slice(),
+                ValueSegment::User => values.user.as_bytes(),
+                ValueSegment::Dn => values.dn.as_bytes(),
             });
-            pieces.collect::<Vec<_>>().concat()
+            segments.collect::<Vec<_>>().concat()
         };
         match self {
-            Self::Set(tag, nodes) => out.nested(*tag, |out| {
+            Self::Logical(tag, nodes) => out.constructed(*tag, |out| {
                 nodes.iter().for_each(|node| node.write(out, values));
             }),
-            Self::Compare(tag, attribute, value) => out.nested(*tag, |out| {
-                out.put(OCTETS, attribute.as_bytes());
-                out.put(OCTETS, &text(value));
+            Self::Comparison(tag, attribute, value) => out.constructed(*tag, |out| {
+                out.put(OCTET_STRING, attribute.as_bytes());
+                out.put(OCTET_STRING, &text(value));
             }),
-            Self::Present(attribute) => out.put(0x87, attribute.as_bytes()),
-            Self::Parts(attribute, parts) => out.nested(0xa4, |out| {
-                out.put(OCTETS, attribute.as_bytes());
-                out.nested(SEQUENCE, |out| {
+            Self::Present(attribute) => out.put(PRESENT, attribute.as_bytes()),
+            Self::Substrings(attribute, parts) => out.constructed(SUBSTRINGS, |out| {
+                out.put(OCTET_STRING, attribute.as_bytes());
+                out.constructed(SEQUENCE, |out| {
                     let last = parts.len().saturating_sub(1);
-                    for (place, part) in parts.iter().enumerate().filter(|(_, p)| !p.is_empty()) {
-                        let tag = match place {
+                    for (index, part) in parts.iter().enumerate().filter(|(_, p)| !p.is_empty()) {
+                        let tag = match index {
                             0 => 0x80,
-                            _ if place == last => 0x82,
+                            _ if index == last => 0x82,
                             _ => 0x81,
                         };
                         out.put(tag, &text(part));
                     }
                 });
             }),
-            Self::Rule {
+            Self::ExtensibleMatch {
                 rule,
                 attribute,
                 value,
-                with_dn,
-            } => out.nested(0xa9, |out| {
+                dn_attributes,
+            } => out.constructed(EXTENSIBLE_MATCH, |out| {
                 if let Some(rule) = rule {
                     out.put(0x81, rule.as_bytes());
                 }
@@ -172,7 +198,7 @@ impl Node {
                     out.put(0x82, attribute.as_bytes());
                 }
                 out.put(0x83, &text(value));
-                if *with_dn {
+                if *dn_attributes {
                     out.put(0x84, &[0xff]);
                 }
             }),
@@ -180,12 +206,12 @@ impl Node {
     }
 }
 
-struct Parser<'a>(&'a str);
+struct FilterParser<'a>(&'a str);
 
-impl Parser<'_> {
-    fn node(&mut self, depth: usize) -> Result<Node, String> {
-        if depth > DEPTH_MAX {
-            return Err(format!("filters are nested more than {DEPTH_MAX} deep"));
+impl FilterParser<'_> {
+    fn parse_filter(&mut self, depth: usize) -> Result<Filter, String> {
+        if depth > MAX_DEPTH {
+            return Err(format!("filters are nested more than {MAX_DEPTH} deep"));
         }
         let rest = self.0.trim_start();
         let Some(rest) = rest.strip_prefix('(') else {
@@ -193,14 +219,14 @@ impl Parser<'_> {
         };
         let rest = rest.trim_start();
         let tag = match rest.bytes().next() {
-            Some(b'&') => 0xa0,
-            Some(b'|') => 0xa1,
-            Some(b'!') => 0xa2,
+            Some(b'&') => AND,
+            Some(b'|') => OR,
+            Some(b'!') => NOT,
             _ => {
                 let end = rest.find(')').ok_or("a `)` is missing")?;
-                let (inside, after) = rest.split_at(end);
+                let (item, after) = rest.split_at(end);
                 self.0 = after.get(1..).unwrap_or_default();
-                return item(inside);
+                return parse_item(item);
             }
         };
         self.0 = rest.get(1..).unwrap_or_default();
@@ -211,18 +237,18 @@ impl Parser<'_> {
                 self.0 = after;
                 break;
             }
-            nodes.push(self.node(depth + 1)?);
+            nodes.push(self.parse_filter(depth + 1)?);
         }
-        if nodes.is_empty() || (tag == 0xa2 && nodes.len() != 1) {
+        if nodes.is_empty() || (tag == NOT && nodes.len() != 1) {
             return Err("`&` and `|` need at least one filter, and `!` exactly one".to_owned());
         }
-        Ok(Node::Set(tag, nodes))
+        Ok(Filter::Logical(tag, nodes))
     }
 }
 
-fn item(text: &str) -> Result<Node, String> {
-    let wrong = || format!("{text:?} is not a comparison such as uid={{user}}");
-    let (left, value) = text.split_once('=').ok_or_else(wrong)?;
+fn parse_item(text: &str) -> Result<Filter, String> {
+    let invalid = || format!("{text:?} is not a comparison such as uid={{user}}");
+    let (left, value) = text.split_once('=').ok_or_else(invalid)?;
     let is_name = |name: &str| {
         let symbol = |c: char| c.is_ascii_alphanumeric() || "-.;_".contains(c);
         !name.is_empty() && name.chars().all(symbol)
@@ -230,63 +256,72 @@ fn item(text: &str) -> Result<Node, String> {
     if let Some(left) = left.strip_suffix(':') {
         let mut parts = left.split(':');
         let attribute = parts.next().filter(|name| !name.is_empty());
-        let (mut rule, mut with_dn) = (None, false);
+        let (mut rule, mut dn_attributes) = (None, false);
         for part in parts {
             if part.eq_ignore_ascii_case("dn") {
-                with_dn = true;
+                dn_attributes = true;
             } else {
                 rule = Some(part);
             }
         }
         if !attribute.into_iter().chain(rule).all(is_name) {
-            return Err(wrong());
+            return Err(invalid());
         }
-        return Ok(Node::Rule {
+        return Ok(Filter::ExtensibleMatch {
             rule: rule.map(str::to_owned),
             attribute: attribute.map(str::to_owned),
-            value: value_of(value)?,
-            with_dn,
+            value: parse_value(value)?,
+            dn_attributes,
         });
     }
     let (tag, name) = match left.as_bytes().last() {
-        Some(b'>') => (0xa5, left.trim_end_matches('>')),
-        Some(b'<') => (0xa6, left.trim_end_matches('<')),
-        Some(b'~') => (0xa8, left.trim_end_matches('~')),
-        _ => (0xa3, left),
+        Some(b'>') => (GREATER_OR_EQUAL, left.trim_end_matches('>')),
+        Some(b'<') => (LESS_OR_EQUAL, left.trim_end_matches('<')),
+        Some(b'~') => (APPROX_MATCH, left.trim_end_matches('~')),
+        _ => (EQUALITY_MATCH, left),
     };
     let name = name.trim();
     if !is_name(name) {
-        return Err(wrong());
+        return Err(invalid());
     }
-    if tag == 0xa3 && value == "*" {
-        return Ok(Node::Present(name.to_owned()));
+    if tag == EQUALITY_MATCH && value == "*" {
+        return Ok(Filter::Present(name.to_owned()));
     }
-    if tag == 0xa3 && value.contains('*') {
-        let parts = value.split('*').map(value_of).collect::<Result<_, _>>()?;
-        return Ok(Node::Parts(name.to_owned(), parts));
+    if tag == EQUALITY_MATCH && value.contains('*') {
+        let parts = value
+            .split('*')
+            .map(parse_value)
+            .collect::<Result<_, _>>()?;
+        return Ok(Filter::Substrings(name.to_owned(), parts));
     }
-    Ok(Node::Compare(tag, name.to_owned(), value_of(value)?))
+    Ok(Filter::Comparison(
+        tag,
+        name.to_owned(),
+        parse_value(value)?,
+    ))
 }
 
-fn value_of(text: &str) -> Result<Text, String> {
-    const PLACES: [(&str, Piece); 5] = [
-        ("{user}", Piece::User),
-        ("{0}", Piece::User),
-        ("%u", Piece::User),
-        ("%s", Piece::User),
-        ("{dn}", Piece::Dn),
+fn parse_value(text: &str) -> Result<AssertionValue, String> {
+    const PLACEHOLDERS: [(&str, ValueSegment); 5] = [
+        ("{user}", ValueSegment::User),
+        ("{0}", ValueSegment::User),
+        ("%u", ValueSegment::User),
+        ("%s", ValueSegment::User),
+        ("{dn}", ValueSegment::Dn),
     ];
-    let mut pieces = Vec::new();
+    let mut segments = Vec::new();
     let mut bytes = Vec::new();
     let mut rest = text;
     while let Some(next) = rest.chars().next() {
-        let place = PLACES.iter().find(|(mark, _)| rest.starts_with(mark));
-        if let Some((mark, piece)) = place {
+        let placeholder = PLACEHOLDERS
+            .iter()
+            .find(|(pattern, _)| rest.starts_with(pattern));
+        if let Some((pattern, segment)) = placeholder {
             if !bytes.is_empty() {
-                pieces.push(Piece::Bytes(std::mem::take(&mut bytes)));
+                segments.push(ValueSegment::Literal(std::mem::take(&mut bytes)));
             }
-            pieces.push(piece.clone());
-            rest = rest.get(mark.len()..).unwrap_or_default();
+            segments.push(segment.clone());
+            rest = rest.get(pattern.len()..).unwrap_or_default();
         } else if next == '\\' {
             let digits = rest
                 .get(1..3)
@@ -298,51 +333,53 @@ fn value_of(text: &str) -> Result<Text, String> {
                 "{rest:?}: the only placeholders are {{user}} and {{dn}}"
             ));
         } else {
-            let (letter, after) = rest.split_at(next.len_utf8());
-            bytes.extend_from_slice(letter.as_bytes());
+            let (character, after) = rest.split_at(next.len_utf8());
+            bytes.extend_from_slice(character.as_bytes());
             rest = after;
         }
     }
     if !bytes.is_empty() {
-        pieces.push(Piece::Bytes(bytes));
+        segments.push(ValueSegment::Literal(bytes));
     }
-    Ok(pieces)
+    Ok(segments)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn written(filter: &str, user: &str) -> Vec<u8> {
-        let mut out = Writer::with_room(64);
-        let values = Values { user, dn: "cn=x" };
-        Template::parse(filter).unwrap().write(&mut out, &values);
+    fn encode(filter: &str, user: &str) -> Vec<u8> {
+        let mut out = BerWriter::with_capacity(64);
+        let values = FilterValues { user, dn: "cn=x" };
+        FilterTemplate::parse(filter)
+            .unwrap()
+            .write(&mut out, &values);
         out.finish().to_vec()
     }
 
     #[test]
-    fn a_name_is_a_value_whatever_is_in_it() {
+    fn username_cannot_inject_filter_syntax() {
         let equal = |value: &[u8]| {
-            let mut out = Writer::with_room(64);
-            out.nested(0xa3, |out| {
-                out.put(OCTETS, b"uid");
-                out.put(OCTETS, value);
+            let mut out = BerWriter::with_capacity(64);
+            out.constructed(0xa3, |out| {
+                out.put(OCTET_STRING, b"uid");
+                out.put(OCTET_STRING, value);
             });
             out.finish().to_vec()
         };
         for name in ["ada", "*", "ada)(uid=*", "a\\2a", "{dn}", "\0"] {
             assert_eq!(
-                written("(uid={user})", name),
+                encode("(uid={user})", name),
                 equal(name.as_bytes()),
                 "{name}"
             );
-            assert_eq!(written("uid=%u", name), equal(name.as_bytes()), "{name}");
+            assert_eq!(encode("uid=%u", name), equal(name.as_bytes()), "{name}");
         }
-        assert_eq!(written(r"(uid=a\2a\29)", ""), equal(b"a*)"));
+        assert_eq!(encode(r"(uid=a\2a\29)", ""), equal(b"a*)"));
     }
 
     #[test]
-    fn every_kind_of_filter_is_read() {
+    fn only_valid_filters_parse() {
         for (filter, tag) in [
             ("(&(objectClass=person)(|(uid={user})(mail={user})))", 0xa0),
             ("(!(uid=a))", 0xa2),
@@ -355,7 +392,7 @@ mod tests {
             ("(member:1.2.840.113556.1.4.1941:={dn})", 0xa9),
             ("(:dn:2.4.6.8.10:=x)", 0xa9),
         ] {
-            assert_eq!(written(filter, "x").first(), Some(&tag), "{filter}");
+            assert_eq!(encode(filter, "x").first(), Some(&tag), "{filter}");
         }
         for bad in [
             "",
@@ -369,15 +406,17 @@ mod tests {
             "((a=b))",
             "(ä=b)",
         ] {
-            assert!(Template::parse(bad).is_err(), "{bad}");
+            assert!(FilterTemplate::parse(bad).is_err(), "{bad}");
         }
-        assert!(Template::parse(&format!("{}(a=b){}", "(!".repeat(99), ")".repeat(99))).is_err());
+        assert!(
+            FilterTemplate::parse(&format!("{}(a=b){}", "(!".repeat(99), ")".repeat(99))).is_err()
+        );
     }
 
     proptest::proptest! {
         #[test]
-        fn no_filter_panics(text in "[(&|!)a=*{}\\\\:<>~ü0-9]{0,40}") {
-            let _ = Template::parse(&text);
+        fn parsing_never_panics(text in "[(&|!)a=*{}\\\\:<>~ü0-9]{0,40}") {
+            let _ = FilterTemplate::parse(&text);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// How a connection is protected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Security {
+pub enum TlsMode {
     /// TLS from the first byte.
     Tls,
     /// TLS requested by the first message; if the server refuses, the connection ends.
@@ -16,16 +16,16 @@ pub enum Security {
 
 /// One server of a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Server {
+pub struct LdapServer {
     /// Its host name, which must be in its certificate, or its address.
     pub host: String,
     /// Its port.
     pub port: u16,
     /// The encryption of the connection.
-    pub security: Security,
+    pub tls_mode: TlsMode,
 }
 
-impl fmt::Display for Server {
+impl fmt::Display for LdapServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.host.contains(':') {
             write!(f, "[{}]:{}", self.host, self.port)
@@ -35,29 +35,34 @@ impl fmt::Display for Server {
     }
 }
 
-impl Server {
+impl LdapServer {
     /// Reads `ldaps://HOST[:PORT]` or `ldap://HOST[:PORT]`.
     ///
     /// # Errors
     /// What is wrong, and how to correct it.
     pub fn parse(url: &str, start_tls: bool) -> Result<Self, String> {
-        let wrong = |says: &str| Err(format!("{url:?}: {says}, such as ldaps://ldap.example.edu"));
+        let invalid = |reason: &str| {
+            Err(format!(
+                "{url:?}: {reason}, such as ldaps://ldap.example.edu"
+            ))
+        };
         let Some(parts) = Url::parse(url.trim()) else {
-            return wrong("is not an LDAP URL: use ldaps://HOST");
+            return invalid("is not an LDAP URL: use ldaps://HOST");
         };
-        let (security, usual) = match (parts.scheme().to_ascii_lowercase().as_str(), start_tls) {
-            ("ldaps", false) => (Security::Tls, 636),
-            ("ldaps", true) => return wrong("already uses TLS: remove start_tls"),
-            ("ldap", true) => (Security::StartTls, 389),
-            ("ldap", false) => (Security::Plain, 389),
-            _ => return wrong("begins with neither ldaps:// nor ldap://"),
-        };
+        let (tls_mode, default_port) =
+            match (parts.scheme().to_ascii_lowercase().as_str(), start_tls) {
+                ("ldaps", false) => (TlsMode::Tls, 636),
+                ("ldaps", true) => return invalid("already uses TLS: remove start_tls"),
+                ("ldap", true) => (TlsMode::StartTls, 389),
+                ("ldap", false) => (TlsMode::Plain, 389),
+                _ => return invalid("begins with neither ldaps:// nor ldap://"),
+            };
         if parts
             .without_scheme()
             .trim_end_matches('/')
             .contains(['/', '\\', '?', '#', '@', ' '])
         {
-            return wrong(
+            return invalid(
                 "must have only a host and a port: base and filter are separate settings",
             );
         }
@@ -67,19 +72,19 @@ impl Server {
             .map(|rest| rest.strip_suffix(']'))
         {
             Some(Some(address)) => address,
-            Some(None) => return wrong("has a `[` without `]`"),
+            Some(None) => return invalid("has a `[` without `]`"),
             None => parts.host(),
         };
-        let port = parts.port().map_or(Some(usual), |port| {
+        let port = parts.port().map_or(Some(default_port), |port| {
             port.parse().ok().filter(|port| *port > 0)
         });
         let (Some(port), false) = (port, host.is_empty()) else {
-            return wrong("has no host, or an invalid port");
+            return invalid("has no host, or an invalid port");
         };
         Ok(Self {
             host: host.to_owned(),
             port,
-            security,
+            tls_mode,
         })
     }
 
@@ -95,27 +100,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_and_mistakes_named() {
-        for (url, start_tls, shown, security) in [
+    fn only_valid_ldap_urls_parse() {
+        for (url, start_tls, address, tls_mode) in [
             (
                 "ldaps://ldap.example.edu",
                 false,
                 "ldap.example.edu:636",
-                Security::Tls,
+                TlsMode::Tls,
             ),
             (
                 "ldaps://ldap.example.edu:3269/",
                 false,
                 "ldap.example.edu:3269",
-                Security::Tls,
+                TlsMode::Tls,
             ),
-            ("LDAP://10.0.0.1", true, "10.0.0.1:389", Security::StartTls),
-            ("ldap://[::1]:1389", false, "[::1]:1389", Security::Plain),
+            ("LDAP://10.0.0.1", true, "10.0.0.1:389", TlsMode::StartTls),
+            ("ldap://[::1]:1389", false, "[::1]:1389", TlsMode::Plain),
         ] {
-            let server = Server::parse(url, start_tls).unwrap();
+            let server = LdapServer::parse(url, start_tls).unwrap();
             assert_eq!(
-                (server.to_string().as_str(), server.security),
-                (shown, security)
+                (server.to_string().as_str(), server.tls_mode),
+                (address, tls_mode)
             );
         }
         for url in [
@@ -127,8 +132,8 @@ mod tests {
             "ldaps://host/dc=example",
             "ldaps://[::1",
         ] {
-            assert!(Server::parse(url, false).is_err(), "{url}");
+            assert!(LdapServer::parse(url, false).is_err(), "{url}");
         }
-        assert!(Server::parse("ldaps://host", true).is_err());
+        assert!(LdapServer::parse("ldaps://host", true).is_err());
     }
 }

@@ -22,8 +22,8 @@ use crate::error::{LdapError, format_diagnostic, remedy};
 use crate::message::{self, Entry, LdapResult, Response, Scope, SearchRequest};
 use crate::servers::ServerState;
 use castor_ldap_syntax::ber;
-use castor_ldap_syntax::filter::{Template, Values};
-use castor_ldap_syntax::{Security, Server};
+use castor_ldap_syntax::filter::{FilterTemplate, FilterValues};
+use castor_ldap_syntax::{LdapServer, TlsMode};
 use castor_util::addresses;
 
 /// Bounds on the time and memory that a server can consume.
@@ -139,10 +139,10 @@ impl Connection {
             must_close: false,
             response_bytes: 0,
         };
-        match server.security {
-            Security::Plain => return Ok(connection),
-            Security::Tls => {}
-            Security::StartTls => connection.start_tls().await?,
+        match server.tls_mode {
+            TlsMode::Plain => return Ok(connection),
+            TlsMode::Tls => {}
+            TlsMode::StartTls => connection.start_tls().await?,
         }
         // Reads are unbuffered, so no plaintext from before the handshake can pass for an encrypted response.
         let tls_error = |cause: String| LdapError::Tls {
@@ -231,8 +231,8 @@ impl Connection {
             .min(self.limits.operation_timeout);
         self.run_with_timeout(limit, "the root DSE query", async |this| {
             let message_id = this.next_message_id();
-            let (everything, no_attributes) = (Template::everything(), ["1.1".to_owned()]);
-            let search = root_dse_search(&everything, &no_attributes);
+            let (match_all, no_attributes) = (FilterTemplate::match_all(), ["1.1".to_owned()]);
+            let search = root_dse_search(&match_all, &no_attributes);
             this.write(&message::encode_search(message_id, &search))
                 .await?;
             match this.read_entries(message_id, 1, &mut Vec::new()).await? {
@@ -306,8 +306,8 @@ impl Connection {
 
     /// Reads the SIDs of the bound account from the root DSE of Active Directory.
     async fn read_token_groups(&mut self) -> Result<Vec<Vec<u8>>, LdapError> {
-        let (everything, groups) = (Template::everything(), ["tokenGroups".to_owned()]);
-        let found = self.search(&root_dse_search(&everything, &groups)).await?;
+        let (match_all, groups) = (FilterTemplate::match_all(), ["tokenGroups".to_owned()]);
+        let found = self.search(&root_dse_search(&match_all, &groups)).await?;
         let found = found.into_iter().next();
         Ok(found.map_or_else(Vec::new, |root| root.values("tokenGroups").to_vec()))
     }
@@ -481,14 +481,14 @@ impl Connection {
             // The Notice of Disconnection has message ID 0 (RFC 4511, section 4.4.1).
             Ok((0, Response::Done(notice))) => Err(self.closed_error(&notice.diagnostic)),
             Ok(_) => Err(self.invalid_response("the response is for another request")),
-            Err(ber::Malformed) => Err(self.invalid_response("the response is not valid LDAP")),
+            Err(ber::DecodeError) => Err(self.invalid_response("the response is not valid LDAP")),
         }
     }
 
     async fn read_message(&mut self) -> Result<Vec<u8>, LdapError> {
         let mut message = Vec::with_capacity(512);
-        let (head, length) = loop {
-            match ber::head(&message) {
+        let (header_length, length) = loop {
+            match ber::decode_header(&message) {
                 Ok(Some(found)) => break found,
                 Ok(None) => message.push(
                     self.stream
@@ -496,7 +496,7 @@ impl Connection {
                         .await
                         .map_err(|_| self.closed_error(""))?,
                 ),
-                Err(ber::Malformed) => {
+                Err(ber::DecodeError) => {
                     return Err(self.invalid_response("the response is not valid LDAP"));
                 }
             }
@@ -510,26 +510,29 @@ impl Connection {
         // The buffer grows as data arrives, so a false length allocates nothing.
         let mut rest = (&mut self.stream).take(length as u64);
         let read = rest.read_to_end(&mut message).await;
-        if read.is_err() || message.len() != head + length {
+        if read.is_err() || message.len() != header_length + length {
             return Err(self.closed_error(""));
         }
         Ok(message)
     }
 }
 
-fn connect_error(server: &Server, cause: &dyn std::fmt::Display) -> LdapError {
+fn connect_error(server: &LdapServer, cause: &dyn std::fmt::Display) -> LdapError {
     LdapError::Connect {
         server: server.to_string(),
         cause: cause.to_string(),
     }
 }
 
-fn root_dse_search<'a>(everything: &'a Template, attributes: &'a [String]) -> SearchRequest<'a> {
+fn root_dse_search<'a>(
+    match_all: &'a FilterTemplate,
+    attributes: &'a [String],
+) -> SearchRequest<'a> {
     SearchRequest {
         base: "",
         scope: Scope::Base,
-        filter: everything,
-        values: Values::default(),
+        filter: match_all,
+        values: FilterValues::default(),
         attributes,
         page: None,
         size_limit: 0,
@@ -547,10 +550,10 @@ mod tests {
     /// The mock responds to the first request with `bytes`, and then hangs.
     async fn connect_to_mock(bytes: Vec<u8>) -> Connection {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let server = Server {
+        let server = LdapServer {
             host: "127.0.0.1".to_owned(),
             port: listener.local_addr().unwrap().port(),
-            security: Security::Plain,
+            tls_mode: TlsMode::Plain,
         };
         tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -578,8 +581,8 @@ mod tests {
         let search = SearchRequest {
             base: "",
             scope: Scope::Subtree,
-            filter: &Template::everything(),
-            values: Values::default(),
+            filter: &FilterTemplate::match_all(),
+            values: FilterValues::default(),
             attributes: &[],
             page: None,
             size_limit: 2,

@@ -14,9 +14,9 @@ use crate::pool::{Pool, PoolSettings, PoolStatus, SearchAccount};
 use crate::ranges;
 use crate::servers::ServerSet;
 use crate::state::{self, BindRejection, BindStatus, ExpiryWarning, RejectionReason};
-use castor_ldap_syntax::Server;
+use castor_ldap_syntax::LdapServer;
 use castor_ldap_syntax::dn;
-use castor_ldap_syntax::filter::{Template, Values};
+use castor_ldap_syntax::filter::{FilterTemplate, FilterValues};
 
 /// Attributes for account identity and state. They are fetched in addition to the configured attributes.
 const STATE_ATTRIBUTES: [&str; 8] = [
@@ -38,7 +38,7 @@ pub struct UserSearch {
     /// The search scope.
     pub scope: Scope,
     /// The filter that matches a user name.
-    pub filter: Template,
+    pub filter: FilterTemplate,
     /// Whether a server may consider two names equal. Matching rules ignore case, accents and more.
     pub names_match: fn(&str, &str) -> bool,
 }
@@ -46,7 +46,7 @@ pub struct UserSearch {
 impl UserSearch {
     /// Whether `entry` is a plausible result for `user`. True if its name attributes are unknown or unreadable.
     fn may_match(&self, entry: &Entry, user: &str) -> bool {
-        let Some(names) = self.filter.named_by() else {
+        let Some(names) = self.filter.username_attributes() else {
             return true;
         };
         let mut values = names.iter().flat_map(|name| entry.values(name)).peekable();
@@ -62,7 +62,7 @@ impl UserSearch {
 #[derive(Debug)]
 pub struct DirectorySettings {
     /// Servers, in order of preference.
-    pub servers: Vec<Server>,
+    pub servers: Vec<LdapServer>,
     /// The TLS configuration with the trusted CAs.
     pub tls: Arc<ClientConfig>,
     /// Limits for each connection.
@@ -72,7 +72,7 @@ pub struct DirectorySettings {
     /// How to find a user's entry.
     pub user_search: UserSearch,
     /// The bind name, if users bind without a prior search.
-    pub direct_bind: Option<dn::Template>,
+    pub direct_bind: Option<dn::BindNameTemplate>,
     /// Attributes to fetch.
     pub attributes: Vec<String>,
     /// How to find a user's groups.
@@ -147,7 +147,7 @@ struct DirectoryState {
     can_search: bool,
     request_timeout: Duration,
     user_search: UserSearch,
-    direct_bind: Option<dn::Template>,
+    direct_bind: Option<dn::BindNameTemplate>,
     attributes: Vec<String>,
     groups: Option<GroupSearch>,
 }
@@ -160,7 +160,11 @@ impl Directory {
         let state_attributes = STATE_ATTRIBUTES.map(str::to_owned);
         let mut attributes = settings.attributes;
         attributes.extend(state_attributes);
-        let names = settings.user_search.filter.named_by().unwrap_or_default();
+        let names = settings
+            .user_search
+            .filter
+            .username_attributes()
+            .unwrap_or_default();
         attributes.extend(names.into_iter().map(str::to_owned));
         attributes.sort_unstable();
         attributes.dedup();
@@ -229,8 +233,8 @@ impl Directory {
         value: Option<&(impl AsRef<[u8]> + ?Sized)>,
     ) -> Result<Vec<Entry>, LdapError> {
         let filter = match value {
-            Some(value) => Template::any_of(attribute, [value.as_ref().to_vec()].into_iter()),
-            None => Template::present(attribute),
+            Some(value) => FilterTemplate::any_of(attribute, [value.as_ref().to_vec()].into_iter()),
+            None => FilterTemplate::present(attribute),
         };
         self.with_timeout(async {
             let mut retry = SearchRetry::default();
@@ -254,7 +258,7 @@ impl Directory {
     }
 
     pub(crate) fn direct_bind_name(&self, user: &str) -> Option<String> {
-        self.0.direct_bind.as_ref().map(|name| name.fill(user))
+        self.0.direct_bind.as_ref().map(|name| name.render(user))
     }
 
     /// Bounds all operations of a request together, because a user is waiting at the login page.
@@ -302,7 +306,7 @@ impl Directory {
     async fn search_users(
         &self,
         connection: &mut Connection,
-        filter: &Template,
+        filter: &FilterTemplate,
         user: &str,
     ) -> Result<Vec<Entry>, LdapError> {
         let user_search = &self.0.user_search;
@@ -312,7 +316,7 @@ impl Directory {
                 base,
                 scope: user_search.scope,
                 filter,
-                values: Values { user, dn: "" },
+                values: FilterValues { user, dn: "" },
                 attributes: &self.0.attributes,
                 page: None,
                 size_limit: 2,
@@ -331,7 +335,7 @@ impl Directory {
         let Some(groups) = &self.0.groups else {
             return Ok(Vec::new());
         };
-        let values = Values {
+        let values = FilterValues {
             user,
             dn: &entry.dn,
         };
@@ -357,7 +361,7 @@ impl Directory {
         self.with_timeout(async {
             match &self.0.direct_bind {
                 Some(name) => {
-                    let name = name.fill(user);
+                    let name = name.render(user);
                     self.bind_then_search(&name, user, password).await
                 }
                 None => self.search_then_bind(user, password).await,
@@ -421,7 +425,7 @@ impl Directory {
         } else {
             let mut found = self.find_on(&mut connection, user).await?;
             if let (UserLookup::Found(ldap_user), Some(groups)) = (&mut found, &self.0.groups) {
-                let values = Values {
+                let values = FilterValues {
                     user,
                     dn: &ldap_user.entry.dn,
                 };
@@ -443,7 +447,7 @@ impl Directory {
 pub(crate) fn is_bound_as(bound: &BoundIdentity, entry: &Entry) -> bool {
     match bound {
         BoundIdentity::AuthzId(name) => match name.split_once(':') {
-            Some(("dn", dn)) => dn::folded(dn) == dn::folded(&entry.dn),
+            Some(("dn", dn)) => dn::normalize(dn) == dn::normalize(&entry.dn),
             Some(("u", name)) => {
                 let name = name.rsplit('\\').next().unwrap_or(name).to_lowercase();
                 entry.text("sAMAccountName").map(str::to_lowercase) == Some(name)
@@ -481,7 +485,7 @@ mod tests {
         let user_search = |filter| UserSearch {
             bases: vec![],
             scope: Scope::Subtree,
-            filter: Template::parse(filter).unwrap(),
+            filter: FilterTemplate::parse(filter).unwrap(),
             names_match: str::eq_ignore_ascii_case,
         };
         let names = [("uid", "Ada"), ("mail", "ada@example.edu")];

@@ -2,7 +2,7 @@
 
 use crate::codes::result_code;
 use crate::connection::is_server_unavailable;
-use castor_ldap_syntax::Server;
+use castor_ldap_syntax::LdapServer;
 
 /// A failure to get a result from the directory. It implies nothing about the user.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -78,7 +78,7 @@ pub enum LdapError {
 }
 
 impl LdapError {
-    pub(crate) fn operation_timeout(server: &Server, operation: &'static str) -> Self {
+    pub(crate) fn operation_timeout(server: &LdapServer, operation: &'static str) -> Self {
         Self::OperationTimeout {
             server: server.to_string(),
             operation,
@@ -124,7 +124,7 @@ impl LdapError {
 pub(crate) fn format_diagnostic(text: &str) -> String {
     let text: String = text
         .chars()
-        .filter(|letter| !letter.is_control())
+        .filter(|character| !character.is_control())
         .take(200)
         .collect();
     if text.is_empty() {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::connection::Connection;
 use crate::error::LdapError;
 use crate::message::{Scope, SearchRequest};
-use castor_ldap_syntax::dn::folded;
-use castor_ldap_syntax::filter::{Template, Values};
+use castor_ldap_syntax::dn::normalize;
+use castor_ldap_syntax::filter::{FilterTemplate, FilterValues};
 
 /// Below Active Directory's default `MaxPageSize` of 1,000.
 const PAGE_SIZE: u16 = 500;
@@ -17,7 +17,7 @@ pub struct GroupSearch {
     /// The base DN.
     pub base: String,
     /// The filter for groups that have `{dn}` or `{user}` as a member.
-    pub filter: Template,
+    pub filter: FilterTemplate,
     /// The attribute that holds the group name, such as `cn`. If empty, the DN is the name.
     pub attribute: String,
     /// The membership attribute, used to resolve nested groups.
@@ -32,7 +32,7 @@ impl GroupSearch {
     pub(crate) async fn find_groups(
         &self,
         connection: &mut Connection,
-        values: Values<'_>,
+        values: FilterValues<'_>,
     ) -> Result<Vec<Vec<u8>>, LdapError> {
         let attributes = [if self.attribute.is_empty() {
             "1.1"
@@ -56,7 +56,7 @@ impl GroupSearch {
             let mut new_group_dns = Vec::new();
             let found = connection.search(&search).await;
             for group in found.map_err(LdapError::in_group_search)? {
-                if seen.insert(folded(&group.dn)) {
+                if seen.insert(normalize(&group.dn)) {
                     if self.attribute.is_empty() {
                         names.push(group.dn.clone().into_bytes());
                     } else {
@@ -69,7 +69,7 @@ impl GroupSearch {
                 break;
             }
             // One search finds all groups of a level.
-            filter = Template::any_of(&self.member, new_group_dns.into_iter());
+            filter = FilterTemplate::any_of(&self.member, new_group_dns.into_iter());
         }
         names.sort();
         names.dedup();

@@ -19,7 +19,7 @@ mod ranges;
 mod servers;
 pub mod state;
 
-pub use castor_ldap_syntax::{Security, Server, dn, filter};
+pub use castor_ldap_syntax::{LdapServer, TlsMode, dn, filter};
 pub use connection::ConnectionLimits;
 pub use directory::{
     AuthenticationResult, Directory, DirectorySettings, LdapUser, UserLookup, UserSearch,

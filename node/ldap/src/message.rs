@@ -4,9 +4,9 @@ use zeroize::Zeroizing;
 
 use crate::codes::op_tag;
 use castor_ldap_syntax::ber::{
-    BOOLEAN, ENUMERATED, INTEGER, Malformed, OCTETS, Reader, SEQUENCE, SET, Writer,
+    BOOLEAN, BerReader, BerWriter, DecodeError, ENUMERATED, INTEGER, OCTET_STRING, SEQUENCE, SET,
 };
-use castor_ldap_syntax::filter::{Template, Values};
+use castor_ldap_syntax::filter::{FilterTemplate, FilterValues};
 
 /// Password policy (draft-behera-ldap-password-policy 6.1).
 pub(crate) const PASSWORD_POLICY_OID: &str = "1.3.6.1.4.1.42.2.27.8.5.1";
@@ -39,8 +39,8 @@ pub enum Scope {
 pub(crate) struct SearchRequest<'a> {
     pub(crate) base: &'a str,
     pub(crate) scope: Scope,
-    pub(crate) filter: &'a Template,
-    pub(crate) values: Values<'a>,
+    pub(crate) filter: &'a FilterTemplate,
+    pub(crate) values: FilterValues<'a>,
     pub(crate) attributes: &'a [String],
     /// Page size and cookie for the paged results control.
     pub(crate) page: Option<(u16, &'a [u8])>,
@@ -92,11 +92,11 @@ impl LdapResult {
 
     /// The cookie for the next page, or `None` after the last page.
     pub(crate) fn next_page(&self) -> Option<Vec<u8>> {
-        let mut page = Reader::new(self.control(PAGED_RESULTS_OID)?)
-            .inside(SEQUENCE)
+        let mut page = BerReader::new(self.control(PAGED_RESULTS_OID)?)
+            .constructed(SEQUENCE)
             .ok()?;
         page.integer(INTEGER).ok()?;
-        let cookie = page.element(OCTETS).ok()?;
+        let cookie = page.element(OCTET_STRING).ok()?;
         (!cookie.is_empty()).then(|| cookie.to_vec())
     }
 }
@@ -110,11 +110,11 @@ pub(crate) enum Response {
 }
 
 /// Decodes a complete message into its message ID and response.
-pub(crate) fn decode(message: &[u8]) -> Result<(i64, Response), Malformed> {
-    let mut message = Reader::new(message).inside(SEQUENCE)?;
+pub(crate) fn decode(message: &[u8]) -> Result<(i64, Response), DecodeError> {
+    let mut message = BerReader::new(message).constructed(SEQUENCE)?;
     let message_id = message.integer(INTEGER)?;
     let (tag, body) = message.next_element()?;
-    let body = Reader::new(body);
+    let body = BerReader::new(body);
     let response = match tag {
         op_tag::SEARCH_RESULT_ENTRY => Response::Entry(decode_entry(body)?),
         op_tag::SEARCH_RESULT_REFERENCE => Response::Reference,
@@ -122,32 +122,35 @@ pub(crate) fn decode(message: &[u8]) -> Result<(i64, Response), Malformed> {
         | op_tag::SEARCH_RESULT_DONE
         | op_tag::MODIFY_RESPONSE
         | op_tag::EXTENDED_RESPONSE => Response::Done(decode_result(body, message)?),
-        _ => return Err(Malformed),
+        _ => return Err(DecodeError),
     };
     Ok((message_id, response))
 }
 
-fn decode_entry(mut body: Reader<'_>) -> Result<Entry, Malformed> {
-    let dn = body.text(OCTETS)?;
-    let mut list = body.inside(SEQUENCE)?;
+fn decode_entry(mut body: BerReader<'_>) -> Result<Entry, DecodeError> {
+    let dn = body.text(OCTET_STRING)?;
+    let mut list = body.constructed(SEQUENCE)?;
     let mut attributes = Vec::new();
     while !list.is_empty() {
-        let mut attribute = list.inside(SEQUENCE)?;
-        let name = attribute.text(OCTETS)?;
-        let mut set = attribute.inside(SET)?;
+        let mut attribute = list.constructed(SEQUENCE)?;
+        let name = attribute.text(OCTET_STRING)?;
+        let mut set = attribute.constructed(SET)?;
         let mut values = Vec::new();
         while !set.is_empty() {
-            values.push(set.element(OCTETS)?.to_vec());
+            values.push(set.element(OCTET_STRING)?.to_vec());
         }
         attributes.push((name, values));
     }
     Ok(Entry { dn, attributes })
 }
 
-fn decode_result(mut body: Reader<'_>, mut after: Reader<'_>) -> Result<LdapResult, Malformed> {
-    let code = u32::try_from(body.integer(ENUMERATED)?).map_err(|_| Malformed)?;
-    body.element(OCTETS)?;
-    let diagnostic = String::from_utf8_lossy(body.element(OCTETS)?);
+fn decode_result(
+    mut body: BerReader<'_>,
+    mut after: BerReader<'_>,
+) -> Result<LdapResult, DecodeError> {
+    let code = u32::try_from(body.integer(ENUMERATED)?).map_err(|_| DecodeError)?;
+    body.element(OCTET_STRING)?;
+    let diagnostic = String::from_utf8_lossy(body.element(OCTET_STRING)?);
     let diagnostic = diagnostic.chars().take(MAX_DIAGNOSTIC_CHARS).collect();
     let mut value = None;
     while !body.is_empty() {
@@ -157,12 +160,12 @@ fn decode_result(mut body: Reader<'_>, mut after: Reader<'_>) -> Result<LdapResu
     }
     let mut controls = Vec::new();
     if let Some(list) = after.optional(0xa0)? {
-        let mut list = Reader::new(list);
+        let mut list = BerReader::new(list);
         while !list.is_empty() {
-            let mut control = list.inside(SEQUENCE)?;
-            let name = control.text(OCTETS)?;
+            let mut control = list.constructed(SEQUENCE)?;
+            let name = control.text(OCTET_STRING)?;
             control.optional(BOOLEAN)?;
-            let value = control.optional(OCTETS)?.unwrap_or_default();
+            let value = control.optional(OCTET_STRING)?.unwrap_or_default();
             controls.push((name, value.to_vec()));
         }
     }
@@ -178,22 +181,22 @@ fn encode_request(
     message_id: i32,
     capacity: usize,
     tag: u8,
-    body: impl FnOnce(&mut Writer),
-    controls: impl FnOnce(&mut Writer),
+    body: impl FnOnce(&mut BerWriter),
+    controls: impl FnOnce(&mut BerWriter),
 ) -> Zeroizing<Vec<u8>> {
-    let mut writer = Writer::with_room(capacity + ENVELOPE_BYTES);
-    writer.nested(SEQUENCE, |message| {
+    let mut writer = BerWriter::with_capacity(capacity + ENVELOPE_BYTES);
+    writer.constructed(SEQUENCE, |message| {
         message.integer(INTEGER, message_id.into());
-        message.nested(tag, body);
+        message.constructed(tag, body);
         controls(message);
     });
     writer.finish()
 }
 
 pub(crate) fn encode_bind(message_id: i32, name: &str, password: &str) -> Zeroizing<Vec<u8>> {
-    let body = |bind: &mut Writer| {
+    let body = |bind: &mut BerWriter| {
         bind.integer(INTEGER, 3);
-        bind.put(OCTETS, name.as_bytes());
+        bind.put(OCTET_STRING, name.as_bytes());
         bind.put(0x80, password.as_bytes());
     };
     encode_request(
@@ -205,17 +208,17 @@ pub(crate) fn encode_bind(message_id: i32, name: &str, password: &str) -> Zeroiz
     )
 }
 
-fn write_policy_control(message: &mut Writer) {
-    message.nested(0xa0, |controls| {
-        controls.nested(SEQUENCE, |control| {
-            control.put(OCTETS, PASSWORD_POLICY_OID.as_bytes())
+fn write_policy_control(message: &mut BerWriter) {
+    message.constructed(0xa0, |controls| {
+        controls.constructed(SEQUENCE, |control| {
+            control.put(OCTET_STRING, PASSWORD_POLICY_OID.as_bytes())
         });
     });
 }
 
 pub(crate) fn encode_search(message_id: i32, search: &SearchRequest<'_>) -> Zeroizing<Vec<u8>> {
-    let body = |out: &mut Writer| {
-        out.put(OCTETS, search.base.as_bytes());
+    let body = |out: &mut BerWriter| {
+        out.put(OCTET_STRING, search.base.as_bytes());
         out.integer(ENUMERATED, search.scope as i64);
         // derefAlways
         out.integer(ENUMERATED, 3);
@@ -223,26 +226,26 @@ pub(crate) fn encode_search(message_id: i32, search: &SearchRequest<'_>) -> Zero
         out.integer(INTEGER, 0);
         out.boolean(false);
         search.filter.write(out, &search.values);
-        out.nested(SEQUENCE, |names| {
+        out.constructed(SEQUENCE, |names| {
             for name in search.attributes {
-                names.put(OCTETS, name.as_bytes());
+                names.put(OCTET_STRING, name.as_bytes());
             }
         });
     };
-    let write_paging_control = |message: &mut Writer| {
+    let write_paging_control = |message: &mut BerWriter| {
         let Some((size, cookie)) = search.page else {
             return;
         };
-        let mut value = Writer::with_room(cookie.len() + 16);
-        value.nested(SEQUENCE, |page| {
+        let mut value = BerWriter::with_capacity(cookie.len() + 16);
+        value.constructed(SEQUENCE, |page| {
             page.integer(INTEGER, size.into());
-            page.put(OCTETS, cookie);
+            page.put(OCTET_STRING, cookie);
         });
         let value = value.finish();
-        message.nested(0xa0, |controls| {
-            controls.nested(SEQUENCE, |control| {
-                control.put(OCTETS, PAGED_RESULTS_OID.as_bytes());
-                control.put(OCTETS, &value);
+        message.constructed(0xa0, |controls| {
+            controls.constructed(SEQUENCE, |control| {
+                control.put(OCTET_STRING, PAGED_RESULTS_OID.as_bytes());
+                control.put(OCTET_STRING, &value);
             });
         });
     };
@@ -264,7 +267,7 @@ pub(crate) fn encode_who_am_i(message_id: i32) -> Zeroizing<Vec<u8>> {
 }
 
 fn encode_extended(message_id: i32, operation: &str) -> Zeroizing<Vec<u8>> {
-    let body = |out: &mut Writer| out.put(0x80, operation.as_bytes());
+    let body = |out: &mut BerWriter| out.put(0x80, operation.as_bytes());
     encode_request(message_id, 64, op_tag::EXTENDED_REQUEST, body, |_| ())
 }
 
@@ -276,15 +279,15 @@ pub(crate) fn encode_replace_value(
     old: &[u8],
     new: &[u8],
 ) -> Zeroizing<Vec<u8>> {
-    let body = |out: &mut Writer| {
-        out.put(OCTETS, dn.as_bytes());
-        out.nested(SEQUENCE, |changes| {
+    let body = |out: &mut BerWriter| {
+        out.put(OCTET_STRING, dn.as_bytes());
+        out.constructed(SEQUENCE, |changes| {
             for (operation, value) in [(1, old), (0, new)] {
-                changes.nested(SEQUENCE, |change| {
+                changes.constructed(SEQUENCE, |change| {
                     change.integer(ENUMERATED, operation);
-                    change.nested(SEQUENCE, |changed| {
-                        changed.put(OCTETS, attribute.as_bytes());
-                        changed.nested(SET, |values| values.put(OCTETS, value));
+                    change.constructed(SEQUENCE, |changed| {
+                        changed.put(OCTET_STRING, attribute.as_bytes());
+                        changed.constructed(SET, |values| values.put(OCTET_STRING, value));
                     });
                 });
             }
@@ -301,10 +304,10 @@ pub(crate) fn encode_password_modify(
     old: &str,
     new: &str,
 ) -> Zeroizing<Vec<u8>> {
-    let body = |out: &mut Writer| {
+    let body = |out: &mut BerWriter| {
         out.put(0x80, PASSWORD_MODIFY_OID.as_bytes());
-        out.nested(0x81, |value| {
-            value.nested(SEQUENCE, |value| {
+        out.constructed(0x81, |value| {
+            value.constructed(SEQUENCE, |value| {
                 if let Some(dn) = dn {
                     value.put(0x80, dn.as_bytes());
                 }
@@ -391,8 +394,8 @@ mod tests {
             let _ = decode(&bytes);
             // A valid envelope lets the random bytes reach the inner decoders.
             bytes.truncate(100);
-            let mut framed = Writer::with_room(200);
-            framed.nested(SEQUENCE, |message| {
+            let mut framed = BerWriter::with_capacity(200);
+            framed.constructed(SEQUENCE, |message| {
                 message.integer(INTEGER, 1);
                 for tag in [0x64, 0x61] {
                     message.put(tag, &bytes);

@@ -4,7 +4,7 @@
 use crate::connection::Connection;
 use crate::error::LdapError;
 use crate::message::{Entry, Scope, SearchRequest};
-use castor_ldap_syntax::filter::{Template, Values};
+use castor_ldap_syntax::filter::{FilterTemplate, FilterValues};
 
 /// About 150,000 values at the default range size.
 const MAX_RANGES: usize = 100;
@@ -21,7 +21,7 @@ pub(crate) async fn fetch_remaining(
     connection: &mut Connection,
     entry: &mut Entry,
 ) -> Result<(), LdapError> {
-    let everything = Template::everything();
+    let match_all = FilterTemplate::match_all();
     // The server also returns a ranged attribute under its plain name, without values.
     let ranged_names: Vec<String> = entry
         .attributes
@@ -42,8 +42,8 @@ pub(crate) async fn fetch_remaining(
             let search = SearchRequest {
                 base: &entry.dn,
                 scope: Scope::Base,
-                filter: &everything,
-                values: Values::default(),
+                filter: &match_all,
+                values: FilterValues::default(),
                 attributes: &wanted,
                 page: None,
                 size_limit: 0,

@@ -13,7 +13,7 @@ use crate::codes::result_code;
 use crate::connection::{Connection, ConnectionLimits};
 use crate::error::LdapError;
 use crate::pool::SearchAccount;
-use castor_ldap_syntax::Server;
+use castor_ldap_syntax::LdapServer;
 
 /// The minimum time between probes of a server that is down.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -22,7 +22,7 @@ const PROBE_AFTER_IDLE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct ServerState {
-    pub(crate) server: Server,
+    pub(crate) server: LdapServer,
     health: Mutex<ServerHealth>,
 }
 
@@ -36,7 +36,7 @@ struct ServerHealth {
 }
 
 impl ServerState {
-    pub(crate) fn new(server: Server) -> Self {
+    pub(crate) fn new(server: LdapServer) -> Self {
         Self {
             server,
             health: Mutex::default(),
@@ -99,7 +99,11 @@ pub(crate) struct ServerSet {
 }
 
 impl ServerSet {
-    pub(crate) fn new(all: Vec<Server>, tls: Arc<ClientConfig>, limits: ConnectionLimits) -> Self {
+    pub(crate) fn new(
+        all: Vec<LdapServer>,
+        tls: Arc<ClientConfig>,
+        limits: ConnectionLimits,
+    ) -> Self {
         let all = all.into_iter();
         Self {
             all: all
@@ -219,15 +223,15 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use castor_ldap_syntax::Security;
+    use castor_ldap_syntax::TlsMode;
 
     #[tokio::test]
     async fn probe_restores_a_recovered_server() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let server = |port| Server {
+        let server = |port| LdapServer {
             host: "127.0.0.1".to_owned(),
             port,
-            security: Security::Plain,
+            tls_mode: TlsMode::Plain,
         };
         let all = vec![server(listener.local_addr().unwrap().port()), server(9)];
         let tls = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())

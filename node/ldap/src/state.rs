@@ -9,7 +9,7 @@
 
 use crate::codes::{policy_error, result_code};
 use crate::message::{Entry, LdapResult, PASSWORD_POLICY_OID};
-use castor_ldap_syntax::ber::{Reader, SEQUENCE, integer};
+use castor_ldap_syntax::ber::{BerReader, SEQUENCE, integer};
 
 /// Why the server rejected a login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -132,9 +132,9 @@ struct PolicyResponse {
 
 fn decode_policy(value: &[u8]) -> Option<PolicyResponse> {
     let mut policy = PolicyResponse::default();
-    let mut parts = Reader::new(value).inside(SEQUENCE).ok()?;
+    let mut parts = BerReader::new(value).constructed(SEQUENCE).ok()?;
     if let Some(warning) = parts.optional(0xa0).ok()? {
-        let (tag, number) = Reader::new(warning).next_element().ok()?;
+        let (tag, number) = BerReader::new(warning).next_element().ok()?;
         let number = u64::try_from(integer(number).ok()?).ok();
         match tag {
             0x80 => policy.expires_in = number,

@@ -85,10 +85,10 @@ impl LdapAuthenticator {
         let attributes = renamed(&settings.attributes);
         let account = account(settings).map_err(|says| wrong("bind_password_file", says))?;
         let template =
-            |key, text: &str| filter::Template::parse(text).map_err(|says| wrong(key, says));
+            |key, text: &str| filter::FilterTemplate::parse(text).map_err(|says| wrong(key, says));
         let groups = settings.groups.as_ref().map(groups).transpose();
         let groups = groups.map_err(|says| wrong("groups.filter", says))?;
-        let direct_bind = settings.bind_as.as_deref().map(dn::Template::parse);
+        let direct_bind = settings.bind_as.as_deref().map(dn::BindNameTemplate::parse);
         let direct_bind = direct_bind
             .transpose()
             .map_err(|says| wrong("bind_as", says))?;
@@ -100,7 +100,7 @@ impl LdapAuthenticator {
             ..PoolSettings::default()
         };
         let filter = template("filter", &settings.filter)?;
-        let named_by = filter.named_by().unwrap_or_default();
+        let named_by = filter.username_attributes().unwrap_or_default();
         let named_by = named_by.into_iter().map(str::to_owned).collect();
         let mut fetched: Vec<String> = attributes.iter().map(|(here, _)| here.clone()).collect();
         fetched.push(settings.user_name.clone());
@@ -204,9 +204,9 @@ impl LdapAuthenticator {
         let values: Vec<&str> = values
             .filter_map(|value| std::str::from_utf8(value).ok())
             .collect();
-        let own = dn::folded(&entry.dn);
+        let own = dn::normalize(&entry.dn);
         let names_entry = |value: &&&str| {
-            let first = dn::folded(&format!("{}={}", self.user_name, dn::escaped(value)));
+            let first = dn::normalize(&format!("{}={}", self.user_name, dn::escape_value(value)));
             own.strip_prefix(&first)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with([',', '+']))
         };

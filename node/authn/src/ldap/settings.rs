@@ -34,7 +34,10 @@ pub(super) fn ids(settings: &config::Directory) -> Vec<String> {
 }
 
 /// Where the directory has its people.
-pub(super) fn user_search(settings: &config::Directory, filter: filter::Template) -> UserSearch {
+pub(super) fn user_search(
+    settings: &config::Directory,
+    filter: filter::FilterTemplate,
+) -> UserSearch {
     UserSearch {
         bases: settings.base.all().to_vec(),
         scope: match settings.scope {
@@ -57,7 +60,7 @@ pub(super) fn account(settings: &config::Directory) -> Result<Option<SearchAccou
 pub(super) fn groups(settings: &config::Groups) -> Result<GroupSearch, String> {
     Ok(GroupSearch {
         base: settings.base.clone(),
-        filter: filter::Template::parse(&settings.filter)?,
+        filter: filter::FilterTemplate::parse(&settings.filter)?,
         attribute: settings.attribute.clone(),
         member: "member".to_owned(),
         nested: settings.nested,

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use castor_ldap::filter::Template;
-use castor_ldap::{Security, Server};
+use castor_ldap::filter::FilterTemplate;
+use castor_ldap::{LdapServer, TlsMode};
 use toml::{Table, Value};
 
 use super::judge::{Outcome, Verdict};
@@ -298,8 +298,10 @@ impl Found {
         let Some(filter) = self.text("filter").map(str::to_owned) else {
             return;
         };
-        let template = Template::parse(&filter).ok();
-        let typed = template.as_ref().and_then(Template::named_by);
+        let template = FilterTemplate::parse(&filter).ok();
+        let typed = template
+            .as_ref()
+            .and_then(FilterTemplate::username_attributes);
         let mut typed: Vec<&str> = typed.unwrap_or_default().into_iter().map(usual).collect();
         typed.sort_by_key(|name| ADDRESSES.iter().any(|one| one.eq_ignore_ascii_case(name)));
         typed.dedup_by(|one, other| one.eq_ignore_ascii_case(other));
@@ -323,8 +325,8 @@ impl Found {
         let is_on = self.table.get("start_tls").and_then(Value::as_bool);
         let urls = self.table.get("urls").and_then(Value::as_array);
         let urls = urls.into_iter().flatten().filter_map(Value::as_str);
-        let mut servers = urls.filter_map(|url| Server::parse(url, false).ok());
-        let is_open = servers.any(|one| one.security == Security::Plain && !one.is_local());
+        let mut servers = urls.filter_map(|url| LdapServer::parse(url, false).ok());
+        let is_open = servers.any(|one| one.tls_mode == TlsMode::Plain && !one.is_local());
         if is_open && is_on != Some(true) {
             self.table.insert("start_tls".to_owned(), true.into());
             let told = if is_on.is_some() { "start_tls" } else { "urls" };

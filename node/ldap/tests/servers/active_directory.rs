@@ -14,7 +14,7 @@ use crate::support::{
 use castor_ldap::state::{BindRejection, RejectionReason};
 use castor_ldap::{
     AuthenticationResult, Directory, DirectorySettings, GroupSearch, PasswordChangeResult,
-    PasswordViolation, Security, UserLookup, dn, filter,
+    PasswordViolation, TlsMode, UserLookup, dn, filter,
 };
 use rustls::ClientConfig;
 
@@ -104,10 +104,10 @@ impl Samba {
     /// The settings that the documentation recommends.
     fn settings(&self) -> DirectorySettings {
         let address = SocketAddr::new(self.address, 636);
-        let mut settings = settings(address, Security::Tls, &self.tls);
+        let mut settings = settings(address, TlsMode::Tls, &self.tls);
         settings.account = account("castor@example.test");
         settings.user_search.bases = vec![DOMAIN.to_owned()];
-        settings.user_search.filter = filter::Template::parse(FILTER).unwrap();
+        settings.user_search.filter = filter::FilterTemplate::parse(FILTER).unwrap();
         settings
     }
 }
@@ -160,11 +160,11 @@ async fn check_account_states(samba: &Samba) {
 
 async fn check_user_and_group_search(samba: &Samba) {
     let mut settings = samba.settings();
-    settings.servers[0].security = Security::StartTls;
+    settings.servers[0].tls_mode = TlsMode::StartTls;
     settings.servers[0].port = 389;
     settings.groups = Some(GroupSearch {
         base: DOMAIN.to_owned(),
-        filter: filter::Template::parse("(member:1.2.840.113556.1.4.1941:={dn})").unwrap(),
+        filter: filter::FilterTemplate::parse("(member:1.2.840.113556.1.4.1941:={dn})").unwrap(),
         attribute: "cn".to_owned(),
         member: "member".to_owned(),
         nested: 0,
@@ -194,7 +194,7 @@ async fn check_user_and_group_search(samba: &Samba) {
 
 async fn check_range_retrieval(samba: &Samba) {
     let mut settings = samba.settings();
-    settings.user_search.filter = filter::Template::parse("(cn={user})").unwrap();
+    settings.user_search.filter = filter::FilterTemplate::parse("(cn={user})").unwrap();
     // Samba sends all values at once unless fewer are requested.
     settings.attributes = vec!["member;range=0-999".to_owned()];
     let Ok(UserLookup::Found(group)) = Directory::new(settings).look_up("everybody").await else {
@@ -208,7 +208,7 @@ async fn check_direct_bind(samba: &Samba) {
         for account in [None, account("castor@example.test")] {
             let mut settings = samba.settings();
             settings.account = account;
-            settings.direct_bind = Some(dn::Template::parse(name).unwrap());
+            settings.direct_bind = Some(dn::BindNameTemplate::parse(name).unwrap());
             let directory = Directory::new(settings);
             let response = authenticate(&directory, "ada", OLD_PASSWORD).await;
             assert!(
@@ -310,8 +310,8 @@ async fn check_password_changes(samba: &Samba) {
     ] {
         let mut settings = samba.settings();
         settings.account = None;
-        settings.user_search.filter = filter::Template::parse(found).unwrap();
-        settings.direct_bind = Some(dn::Template::parse("{user}@example.test").unwrap());
+        settings.user_search.filter = filter::FilterTemplate::parse(found).unwrap();
+        settings.direct_bind = Some(dn::BindNameTemplate::parse("{user}@example.test").unwrap());
         let changed =
             change_password(&Directory::new(settings), "bob", OLD_PASSWORD, NEW_PASSWORD).await;
         assert_eq!(changed, expected, "{found}");

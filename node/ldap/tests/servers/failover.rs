@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use castor_ldap::{AuthenticationResult, Directory, LdapError, Security, Server};
+use castor_ldap::{AuthenticationResult, Directory, LdapError, LdapServer, TlsMode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
@@ -25,17 +25,17 @@ async fn authenticate(directory: &Directory) -> Result<AuthenticationResult, Lda
     reason = "tells which logins ran into the time-out"
 )]
 async fn logins_fail_over_when_the_first_server_hangs() {
-    for security in [Security::Tls, Security::StartTls] {
+    for tls_mode in [TlsMode::Tls, TlsMode::StartTls] {
         let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (first, second) = (free_address(), free_address());
         let tls = issue_certificate(one.path(), first.ip());
         for file in ["cert.pem", "key.pem"] {
             std::fs::copy(one.path().join(file), two.path().join(file)).unwrap();
         }
-        let first_server = start_openldap(one.path(), first, security, "=xw").await;
-        let _second_server = start_openldap(two.path(), second, security, "=xw").await;
-        let mut ldap_settings = settings(first, security, &tls);
-        ldap_settings.servers.push(Server {
+        let first_server = start_openldap(one.path(), first, tls_mode, "=xw").await;
+        let _second_server = start_openldap(two.path(), second, tls_mode, "=xw").await;
+        let mut ldap_settings = settings(first, tls_mode, &tls);
+        ldap_settings.servers.push(LdapServer {
             port: second.port(),
             ..ldap_settings.servers[0].clone()
         });
@@ -67,7 +67,7 @@ async fn logins_fail_over_when_the_first_server_hangs() {
             );
             delayed += usize::from(started.elapsed() >= OPERATION_TIMEOUT);
         }
-        assert!(delayed <= 1, "{security:?}: {delayed} logins timed out");
+        assert!(delayed <= 1, "{tls_mode:?}: {delayed} logins timed out");
     }
 }
 
@@ -121,8 +121,8 @@ async fn bind_is_not_retried_after_a_timeout() {
     );
     let folder = tempfile::tempdir().unwrap();
     let tls = issue_certificate(folder.path(), first.ip());
-    let mut ldap_settings = settings(first, Security::Plain, &tls);
-    ldap_settings.servers.push(Server {
+    let mut ldap_settings = settings(first, TlsMode::Plain, &tls);
+    ldap_settings.servers.push(LdapServer {
         port: second.port(),
         ..ldap_settings.servers[0].clone()
     });

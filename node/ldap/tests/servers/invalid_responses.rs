@@ -4,9 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::support::{account, settings};
-use castor_ldap::{
-    ConnectionLimits, Directory, DirectorySettings, LdapError, Security, UserLookup,
-};
+use castor_ldap::{ConnectionLimits, Directory, DirectorySettings, LdapError, TlsMode, UserLookup};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use rustls::crypto::aws_lc_rs;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -57,7 +55,7 @@ fn tls_without_roots() -> ClientConfig {
 }
 
 async fn look_up(address: SocketAddr) -> Result<UserLookup, LdapError> {
-    let mut settings = settings(address, Security::Plain, &tls_without_roots().into());
+    let mut settings = settings(address, TlsMode::Plain, &tls_without_roots().into());
     settings.user_search.bases.push("dc=example".to_owned());
     settings.account = account("cn=castor");
     look_up_with(settings).await
@@ -85,10 +83,17 @@ fn entry(name: &str) -> Vec<u8> {
 
 fn entry_with_attribute(message_id: u8, attribute: &str, name: &str) -> Vec<u8> {
     let text = |text: &str| [&[4, text.len() as u8], text.as_bytes()].concat();
-    let nested = |tag: u8, contents: Vec<u8>| [vec![tag, contents.len() as u8], contents].concat();
-    let attribute = nested(0x30, [text(attribute), nested(0x31, text(name))].concat());
-    let body = [text(&format!("uid={name}")), nested(0x30, attribute)].concat();
-    nested(0x30, [vec![2, 1, message_id], nested(0x64, body)].concat())
+    let constructed =
+        |tag: u8, contents: Vec<u8>| [vec![tag, contents.len() as u8], contents].concat();
+    let attribute = constructed(
+        0x30,
+        [text(attribute), constructed(0x31, text(name))].concat(),
+    );
+    let body = [text(&format!("uid={name}")), constructed(0x30, attribute)].concat();
+    constructed(
+        0x30,
+        [vec![2, 1, message_id], constructed(0x64, body)].concat(),
+    )
 }
 
 const SEARCH_DONE: [u8; 14] = [0x30, 12, 2, 1, 2, 0x65, 7, 10, 1, 0, 4, 0, 4, 0];
@@ -181,7 +186,7 @@ async fn expired_certificate_or_wrong_host_name_is_refused() {
             .unwrap()
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let error = look_up_with(settings(address, Security::Tls, &tls.into()))
+        let error = look_up_with(settings(address, TlsMode::Tls, &tls.into()))
             .await
             .unwrap_err();
         assert!(
@@ -217,7 +222,7 @@ async fn truncated_ranged_attribute_fails_the_lookup() {
         };
         let mut settings = settings(
             start_mock_server(respond).await,
-            Security::Plain,
+            TlsMode::Plain,
             &tls_without_roots().into(),
         );
         settings.user_search.bases.push("dc=example".to_owned());

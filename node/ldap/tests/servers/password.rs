@@ -10,7 +10,7 @@ use crate::support::{
     settings, unique_loopback_address,
 };
 use castor_ldap::{
-    AuthenticationResult, Directory, PasswordChangeResult, PasswordViolation, Security, dn,
+    AuthenticationResult, Directory, PasswordChangeResult, PasswordViolation, TlsMode, dn,
 };
 
 const SLAPD: &str = "/usr/sbin/slapd";
@@ -75,7 +75,7 @@ fn users_ldif() -> String {
 pub(crate) async fn start_openldap(
     folder: &Path,
     address: SocketAddr,
-    security: Security,
+    tls_mode: TlsMode,
     rights: &str,
 ) -> ServerProcess {
     let file = folder.join("slapd.conf");
@@ -93,9 +93,9 @@ pub(crate) async fn start_openldap(
     assert!(import.status.success(), "{output}");
     let mut server = Command::new(SLAPD);
     server.arg("-f").arg(file).args(["-d", "0", "-h"]);
-    let scheme = match security {
-        Security::Tls => "ldaps",
-        Security::StartTls | Security::Plain => "ldap",
+    let scheme = match tls_mode {
+        TlsMode::Tls => "ldaps",
+        TlsMode::StartTls | TlsMode::Plain => "ldap",
     };
     server.arg(format!("{scheme}://{address}"));
     let started = ServerProcess::start(server, &folder.join("log"), address).await;
@@ -120,8 +120,8 @@ async fn password_change_follows_the_password_policy() {
     let folder = tempfile::tempdir().unwrap();
     let address = free_address();
     let tls = issue_certificate(folder.path(), address.ip());
-    let _server = start_openldap(folder.path(), address, Security::Tls, "=xw").await;
-    let mut ldap_settings = settings(address, Security::Tls, &tls);
+    let _server = start_openldap(folder.path(), address, TlsMode::Tls, "=xw").await;
+    let mut ldap_settings = settings(address, TlsMode::Tls, &tls);
     ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
     ldap_settings.account = account(&format!("cn=castor,{SUFFIX}"));
     let directory = Directory::new(ldap_settings);
@@ -193,8 +193,8 @@ async fn wrong_old_password_causes_one_failed_bind() {
     let address = free_address();
     let tls = issue_certificate(folder.path(), address.ip());
     // Two wrong passwords lock an account here.
-    let _server = start_openldap(folder.path(), address, Security::Tls, "=xw").await;
-    let mut ldap_settings = settings(address, Security::Tls, &tls);
+    let _server = start_openldap(folder.path(), address, TlsMode::Tls, "=xw").await;
+    let mut ldap_settings = settings(address, TlsMode::Tls, &tls);
     ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
     ldap_settings.account = account(&format!("cn=castor,{SUFFIX}"));
     let directory = Directory::new(ldap_settings);
@@ -214,16 +214,17 @@ async fn only_expired_passwords_need_the_search_account() {
     let folder = tempfile::tempdir().unwrap();
     let address = free_address();
     let tls = issue_certificate(folder.path(), address.ip());
-    let _server = start_openldap(folder.path(), address, Security::Tls, "none").await;
+    let _server = start_openldap(folder.path(), address, TlsMode::Tls, "none").await;
     let ldap_settings = || {
-        let mut ldap_settings = settings(address, Security::Tls, &tls);
+        let mut ldap_settings = settings(address, TlsMode::Tls, &tls);
         ldap_settings.user_search.bases = vec![SUFFIX.to_owned()];
         ldap_settings
     };
     let mut searching = ldap_settings();
     searching.account = account(&format!("cn=castor,{SUFFIX}"));
     let mut direct_bind = ldap_settings();
-    direct_bind.direct_bind = Some(dn::Template::parse(&format!("uid={{user}},{SUFFIX}")).unwrap());
+    direct_bind.direct_bind =
+        Some(dn::BindNameTemplate::parse(&format!("uid={{user}},{SUFFIX}")).unwrap());
     // The passwords are valid, marked for change, or expired with grace logins left.
     for (settings, users) in [
         (searching, &["ada", "mia", "gil"][..]),

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use castor_ldap::{
-    ConnectionLimits, Directory, DirectorySettings, PasswordChangeResult, PoolSettings, Scope,
-    SearchAccount, Security, Server, UserSearch, filter,
+    ConnectionLimits, Directory, DirectorySettings, LdapServer, PasswordChangeResult, PoolSettings,
+    Scope, SearchAccount, TlsMode, UserSearch, filter,
 };
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::crypto::aws_lc_rs;
@@ -139,14 +139,14 @@ impl Drop for ServerProcess {
 
 pub(crate) fn settings(
     address: SocketAddr,
-    security: Security,
+    tls_mode: TlsMode,
     tls: &Arc<ClientConfig>,
 ) -> DirectorySettings {
     DirectorySettings {
-        servers: vec![Server {
+        servers: vec![LdapServer {
             host: address.ip().to_string(),
             port: address.port(),
-            security,
+            tls_mode,
         }],
         tls: Arc::clone(tls),
         limits: ConnectionLimits::default(),
@@ -154,7 +154,7 @@ pub(crate) fn settings(
         user_search: UserSearch {
             bases: Vec::new(),
             scope: Scope::Subtree,
-            filter: filter::Template::parse("(uid={user})").unwrap(),
+            filter: filter::FilterTemplate::parse("(uid={user})").unwrap(),
             names_match: str::eq_ignore_ascii_case,
         },
         direct_bind: None,
