@@ -9,15 +9,13 @@ pub const ENUMERATED: u8 = 0x0a;
 pub const SEQUENCE: u8 = 0x30;
 pub const SET: u8 = 0x31;
 
-/// Longest length field that is accepted: four bytes.
 const MAX_LENGTH_BYTES: usize = 4;
 
 /// The bytes are not valid LDAP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DecodeError;
 
-/// The number of bytes of tag and length, and the length of the contents; `None` when more bytes
-/// are needed.
+/// Returns the lengths of the header and of the contents, or `None` if the header is incomplete.
 pub fn decode_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, DecodeError> {
     let Some([tag, first]) = bytes.first_chunk::<2>() else {
         return Ok(None);
@@ -39,7 +37,7 @@ pub fn decode_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, DecodeError
     Ok(length)
 }
 
-/// Reads element after element.
+/// A cursor over a sequence of BER elements.
 #[derive(Debug, Clone, Copy)]
 pub struct BerReader<'a>(&'a [u8]);
 
@@ -70,7 +68,7 @@ impl<'a> BerReader<'a> {
         }
     }
 
-    /// The same, as a reader of its contents.
+    /// Returns a reader for the contents of the next element, which must have this tag.
     pub fn constructed(&mut self, tag: u8) -> Result<Self, DecodeError> {
         self.element(tag).map(Self)
     }
@@ -88,7 +86,7 @@ impl<'a> BerReader<'a> {
         integer(self.element(tag)?)
     }
 
-    /// Text; bytes that are not UTF-8 are replaced.
+    /// Reads a string, and replaces invalid UTF-8.
     pub fn text(&mut self, tag: u8) -> Result<String, DecodeError> {
         Ok(String::from_utf8_lossy(self.element(tag)?).into_owned())
     }
@@ -110,8 +108,7 @@ pub fn integer(bytes: &[u8]) -> Result<i64, DecodeError> {
 pub struct BerWriter(Zeroizing<Vec<u8>>);
 
 impl BerWriter {
-    /// With space for this many bytes: a buffer that has to grow leaves behind a copy that is not
-    /// wiped.
+    /// Reserve enough for the whole message: a reallocation leaves a copy that is not wiped.
     pub fn with_capacity(bytes: usize) -> Self {
         Self(Zeroizing::new(Vec::with_capacity(bytes)))
     }
@@ -140,7 +137,7 @@ impl BerWriter {
         self.put(BOOLEAN, &[if value { 0xff } else { 0 }]);
     }
 
-    /// An element with others inside.
+    /// Writes an element whose length is known only after its contents are written.
     pub fn constructed(&mut self, tag: u8, write_contents: impl FnOnce(&mut Self)) {
         self.0.push(tag);
         let start = self.0.len();

@@ -1,7 +1,6 @@
-//! Names of entries: templates with a placeholder for a user name, and the comparison of two names
-//! (RFC 4514).
+//! Bind name templates, and the escaping and comparison of distinguished names (RFC 4514).
 
-/// The name that a person binds with, made from what they typed.
+/// Builds the DN, UPN or down-level logon name for a direct bind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BindNameTemplate {
     prefix: String,
@@ -10,10 +9,11 @@ pub struct BindNameTemplate {
 }
 
 impl BindNameTemplate {
-    /// Reads `uid={user},ou=people,…`, `{user}@example.edu` or `EXAMPLE\{user}`; also with `{0}`, `%u` or `%s`.
+    /// Parses `uid={user},ou=users,…`, `{user}@example.edu` or `EXAMPLE\{user}`. `{0}`, `%u` and `%s` are aliases of
+    /// `{user}`.
     ///
     /// # Errors
-    /// What is wrong with the template.
+    /// The placeholder is missing or repeated.
     pub fn parse(text: &str) -> Result<Self, String> {
         let placeholders = ["{user}", "{0}", "%u", "%s"];
         let found = placeholders
@@ -35,7 +35,7 @@ impl BindNameTemplate {
         })
     }
 
-    /// Puts a user name into the placeholder.
+    /// Substitutes the user name, and escapes it if the template is a DN.
     pub fn render(&self, user: &str) -> String {
         let (prefix, suffix) = (&self.prefix, &self.suffix);
         if self.is_dn {
@@ -62,7 +62,7 @@ pub fn escape_value(value: &str) -> String {
     out
 }
 
-/// A DN in one spelling: in lower case, and without blanks next to commas and equal signs.
+/// Prepares a DN for comparison: converts it to lower case, and removes spaces around separators.
 pub fn normalize(dn: &str) -> String {
     let mut out = String::with_capacity(dn.len());
     let mut is_escaped = false;

@@ -17,7 +17,7 @@ const PRESENT: u8 = 0x87;
 const APPROX_MATCH: u8 = 0xa8;
 const EXTENSIBLE_MATCH: u8 = 0xa9;
 
-/// Deepest nesting of filters.
+/// Bounds the recursion of the parser.
 const MAX_DEPTH: usize = 16;
 
 /// The values for the placeholders of a filter.
@@ -60,11 +60,11 @@ enum ValueSegment {
 }
 
 impl FilterTemplate {
-    /// Parses a filter. `{user}` (also `{0}` and `%u`) stands for the name that a person typed, `{dn}` for an
-    /// entry.
+    /// Parses a filter. `{user}` stands for the user name as typed, and `{dn}` for the user's DN. `{0}`, `%u` and `%s`
+    /// are aliases of `{user}`.
     ///
     /// # Errors
-    /// What is wrong with the filter.
+    /// The syntax is invalid, or the filter is nested too deeply.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         // A single comparison may lack its parentheses.
@@ -103,12 +103,13 @@ impl FilterTemplate {
         Self(Filter::Logical(OR, values.map(equal).collect()))
     }
 
-    /// Whether the filter contains a user name.
+    /// Whether the filter has a `{user}` placeholder.
     pub fn has_user(&self) -> bool {
         self.0.contains(&ValueSegment::User)
     }
 
-    /// The attributes of which one must be the typed name; `None` when the filter finds names in another way.
+    /// The attributes that the filter compares with `{user}` for equality. Returns `None` if it also uses `{user}` in
+    /// a negation or in another type of match.
     pub fn username_attributes(&self) -> Option<Vec<&str>> {
         let mut names = Vec::new();
         self.0
@@ -116,7 +117,7 @@ impl FilterTemplate {
             .then_some(names)
     }
 
-    /// Whether the filter contains the DN of an entry.
+    /// Whether the filter has a `{dn}` placeholder.
     pub fn has_dn(&self) -> bool {
         self.0.contains(&ValueSegment::Dn)
     }

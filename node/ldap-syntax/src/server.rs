@@ -1,25 +1,25 @@
-//! The address of a directory server, and the encryption of the connection.
+//! Parses LDAP server URLs.
 
 use castor_url::Url;
 use std::fmt;
 
-/// How a connection is protected.
+/// Whether and when a connection uses TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsMode {
-    /// TLS from the first byte.
+    /// LDAPS: the connection starts with the TLS handshake.
     Tls,
-    /// TLS requested by the first message; if the server refuses, the connection ends.
+    /// TLS starts after an extended operation. There is no fallback to plaintext.
     StartTls,
-    /// None.
+    /// No encryption.
     Plain,
 }
 
 /// One server of a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LdapServer {
-    /// Its host name, which must be in its certificate, or its address.
+    /// The host name or IP address, which the certificate must match.
     pub host: String,
-    /// Its port.
+    /// The TCP port.
     pub port: u16,
     /// The encryption of the connection.
     pub tls_mode: TlsMode,
@@ -36,10 +36,10 @@ impl fmt::Display for LdapServer {
 }
 
 impl LdapServer {
-    /// Reads `ldaps://HOST[:PORT]` or `ldap://HOST[:PORT]`.
+    /// Parses `ldaps://HOST[:PORT]` or `ldap://HOST[:PORT]`.
     ///
     /// # Errors
-    /// What is wrong, and how to correct it.
+    /// The URL is invalid, or conflicts with `start_tls`. The message includes a remedy.
     pub fn parse(url: &str, start_tls: bool) -> Result<Self, String> {
         let invalid = |reason: &str| {
             Err(format!(
@@ -88,7 +88,7 @@ impl LdapServer {
         })
     }
 
-    /// Whether the connection stays on this machine, where no other host can listen.
+    /// Whether the server is on loopback, where plaintext cannot be intercepted by another host.
     pub fn is_local(&self) -> bool {
         let address = self.host.parse::<std::net::IpAddr>();
         address.map_or(self.host == "localhost", |address| address.is_loopback())
