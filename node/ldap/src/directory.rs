@@ -207,7 +207,7 @@ impl Directory {
         let lookup = async {
             let mut found = self.find(user).await?;
             if let UserLookup::Found(ldap_user) = &mut found {
-                ldap_user.groups = self.find_groups(user, &ldap_user.entry).await?;
+                self.load_details(user, ldap_user).await?;
             }
             Ok(found)
         };
@@ -294,8 +294,7 @@ impl Directory {
             (Some(entry), None) if !self.0.user_search.may_match(&entry, user) => {
                 Err(connection.invalid_response("the server returned another user's entry"))
             }
-            (Some(mut entry), None) => {
-                ranges::fetch_remaining(connection, &mut entry).await?;
+            (Some(entry), None) => {
                 let groups = Vec::new();
                 Ok(UserLookup::Found(Box::new(LdapUser { entry, groups })))
             }
@@ -331,22 +330,37 @@ impl Directory {
         Ok(entries)
     }
 
-    async fn find_groups(&self, user: &str, entry: &Entry) -> Result<Vec<Vec<u8>>, LdapError> {
-        let Some(groups) = &self.0.groups else {
-            return Ok(Vec::new());
-        };
-        let values = FilterValues {
-            user,
-            dn: &entry.dn,
-        };
+    /// Fetches groups and remaining ranges. This is separate from the search, so that a failure cannot hide that the
+    /// user exists, or that a password was wrong.
+    async fn load_details(&self, user: &str, ldap_user: &mut LdapUser) -> Result<(), LdapError> {
+        if self.0.groups.is_none() && !ranges::has_ranged_attribute(&ldap_user.entry) {
+            return Ok(());
+        }
         let mut retry = SearchRetry::default();
         loop {
             let mut connection = self.0.search_pool.get().await?;
-            match groups.find_groups(&mut connection, values).await {
+            match self.load_details_on(&mut connection, user, ldap_user).await {
                 Err(error) if retry.should_retry(&error, &self.0.search_pool) => {}
-                found => return found,
+                result => return result,
             }
         }
+    }
+
+    async fn load_details_on(
+        &self,
+        connection: &mut Connection,
+        user: &str,
+        ldap_user: &mut LdapUser,
+    ) -> Result<(), LdapError> {
+        ranges::fetch_all(connection, &mut ldap_user.entry).await?;
+        if let Some(groups) = &self.0.groups {
+            let values = FilterValues {
+                user,
+                dn: &ldap_user.entry.dn,
+            };
+            ldap_user.groups = groups.find_groups(connection, values).await?;
+        }
+        Ok(())
     }
 
     /// Checks a password with at most one bind, because each failed bind brings the account closer to a lockout.
@@ -386,7 +400,7 @@ impl Directory {
             Err(refusal) => return Ok(AuthenticationResult::Refused(refusal)),
         };
         drop(connection);
-        ldap_user.groups = self.find_groups(user, &ldap_user.entry).await?;
+        self.load_details(user, &mut ldap_user).await?;
         Ok(AuthenticationResult::Accepted(ldap_user, notice))
     }
 
@@ -419,17 +433,14 @@ impl Directory {
             drop(connection);
             let mut found = self.find(user).await?;
             if let UserLookup::Found(ldap_user) = &mut found {
-                ldap_user.groups = self.find_groups(user, &ldap_user.entry).await?;
+                self.load_details(user, ldap_user).await?;
             }
             found
         } else {
             let mut found = self.find_on(&mut connection, user).await?;
-            if let (UserLookup::Found(ldap_user), Some(groups)) = (&mut found, &self.0.groups) {
-                let values = FilterValues {
-                    user,
-                    dn: &ldap_user.entry.dn,
-                };
-                ldap_user.groups = groups.find_groups(&mut connection, values).await?;
+            if let UserLookup::Found(ldap_user) = &mut found {
+                self.load_details_on(&mut connection, user, ldap_user)
+                    .await?;
             }
             found
         };

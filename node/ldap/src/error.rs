@@ -47,13 +47,23 @@ pub enum LdapError {
         /// The diagnostic message with a leading colon, or empty.
         diagnostic: String,
     },
-    /// The response is malformed, incomplete, unexpected or too large.
+    /// The response is malformed, unexpected or too large.
     #[error("{server}: {reason}")]
     InvalidResponse {
         /// Host and port.
         server: String,
         /// What is wrong with the response.
         reason: &'static str,
+    },
+    /// Not all values of one user's attribute arrived. Other users may be unaffected.
+    #[error(
+        "{server}: incomplete ranged attribute{attribute}; check the entry, or do not fetch this attribute"
+    )]
+    IncompleteAttribute {
+        /// Host and port.
+        server: String,
+        /// The attribute name with a leading colon.
+        attribute: String,
     },
     /// The server returned an error code that is not a decision about the user.
     #[error("{server}: refuses {operation} with code {code}{diagnostic}{remedy}")]
@@ -114,6 +124,7 @@ impl LdapError {
             Self::Connect { .. }
             | Self::Tls { .. }
             | Self::InvalidResponse { .. }
+            | Self::IncompleteAttribute { .. }
             | Self::RequestTimeout
             | Self::PoolExhausted(_) => false,
         }

@@ -2,26 +2,33 @@
 //! ends with `*`.
 
 use crate::connection::Connection;
-use crate::error::LdapError;
+use crate::error::{LdapError, format_diagnostic};
 use crate::message::{Entry, Scope, SearchRequest};
 use castor_ldap_syntax::filter::{FilterTemplate, FilterValues};
 
 /// About 150,000 values at the default range size.
 const MAX_RANGES: usize = 100;
 
-/// Returns the attribute name and the start of its next range, if there is one.
-fn next_range(name: &str) -> Option<(&str, usize)> {
-    let (attribute, range) = name.split_once(";range=")?;
+/// Returns the start of the next range, if there is one.
+fn next_range(name: &str) -> Option<usize> {
+    let (_, range) = name.split_once(";range=")?;
     let (_, last) = range.split_once('-')?;
-    Some((attribute, last.parse::<usize>().ok()?.checked_add(1)?))
+    last.parse::<usize>().ok()?.checked_add(1)
 }
 
-/// Fetches the remaining ranges, and removes the range option from the attribute names.
-pub(crate) async fn fetch_remaining(
+pub(crate) fn has_ranged_attribute(entry: &Entry) -> bool {
+    entry
+        .attributes
+        .iter()
+        .any(|(name, _)| name.contains(";range="))
+}
+
+/// Fetches all values of the ranged attributes, and removes the range option from their names. Fails if a range is
+/// missing, or if there are more than [`MAX_RANGES`].
+pub(crate) async fn fetch_all(
     connection: &mut Connection,
     entry: &mut Entry,
 ) -> Result<(), LdapError> {
-    let match_all = FilterTemplate::match_all();
     // The server also returns a ranged attribute under its plain name, without values.
     let ranged_names: Vec<String> = entry
         .attributes
@@ -35,44 +42,56 @@ pub(crate) async fn fetch_remaining(
         .attributes
         .retain(|attribute| !is_placeholder(attribute));
     for (name, values) in &mut entry.attributes {
-        let mut rounds = 0;
-        while let Some((attribute, next)) = next_range(name) {
-            rounds += 1;
-            let wanted = [format!("{attribute};range={next}-*")];
-            let search = SearchRequest {
-                base: &entry.dn,
-                scope: Scope::Base,
-                filter: &match_all,
-                values: FilterValues::default(),
-                attributes: &wanted,
-                page: None,
-                size_limit: 0,
-            };
-            let prefix = format!("{attribute};range=").to_lowercase();
-            let found = connection.search(&search).await?;
-            let more = found.into_iter().next().map(|entry| entry.attributes);
-            let more = more
-                .into_iter()
-                .flatten()
-                .find(|(name, _)| name.to_lowercase().starts_with(&prefix));
-            match more {
-                Some((next_name, more)) if rounds < MAX_RANGES => {
-                    values.extend(more);
-                    *name = next_name;
-                }
-                _ => break,
-            }
-        }
         if let Some((attribute, range)) = name.split_once(";range=") {
-            // A rule that denies a group would miss the values that did not arrive.
             if !range.ends_with("-*") {
-                return Err(connection
-                    .invalid_response("a ranged attribute is incomplete, or has too many values"));
+                *values = fetch_values(connection, &entry.dn, attribute).await?;
             }
             *name = attribute.to_owned();
         }
     }
     Ok(())
+}
+
+/// Starts at 0 again, because the order of values is stable only within one connection.
+async fn fetch_values(
+    connection: &mut Connection,
+    dn: &str,
+    attribute: &str,
+) -> Result<Vec<Vec<u8>>, LdapError> {
+    let prefix = format!("{attribute};range=").to_lowercase();
+    let mut values = Vec::new();
+    let mut start = 0;
+    for _ in 0..MAX_RANGES {
+        let search = SearchRequest {
+            base: dn,
+            scope: Scope::Base,
+            filter: &FilterTemplate::match_all(),
+            values: FilterValues::default(),
+            attributes: &[format!("{attribute};range={start}-*")],
+            page: None,
+            size_limit: 0,
+        };
+        let entries = connection.search(&search).await?;
+        let mut attributes = entries.into_iter().flat_map(|entry| entry.attributes);
+        let Some((name, range)) =
+            attributes.find(|(name, _)| name.to_lowercase().starts_with(&prefix))
+        else {
+            break;
+        };
+        values.extend(range);
+        if name.ends_with("-*") {
+            return Ok(values);
+        }
+        let Some(next) = next_range(&name) else {
+            break;
+        };
+        start = next;
+    }
+    // A rule that denies a group would miss the values that did not arrive.
+    Err(LdapError::IncompleteAttribute {
+        server: connection.server().server.to_string(),
+        attribute: format_diagnostic(attribute),
+    })
 }
 
 #[cfg(test)]
@@ -81,7 +100,7 @@ mod tests {
 
     #[test]
     fn next_range_starts_after_the_upper_bound() {
-        assert_eq!(next_range("member;range=0-1499"), Some(("member", 1_500)));
+        assert_eq!(next_range("member;range=0-1499"), Some(1_500));
         for name in ["member;range=1500-*", "member", "member;range=0-x"] {
             assert_eq!(next_range(name), None);
         }

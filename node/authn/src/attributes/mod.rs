@@ -24,6 +24,7 @@ use prometheus::{IntCounterVec, Opts};
 use super::in_force::interned;
 use super::ldap::{LdapAuthenticator, renamed};
 use super::{Authenticator as _, InForce};
+use crate::ldap::AttributeLookupError;
 use castor_config::{self as config, Merge};
 use castor_user::Account;
 pub use castor_user::attributes::{Attributes, normalize};
@@ -222,7 +223,14 @@ impl Source {
                 Kind::File(people) => people.get(person.name.as_str()),
                 Kind::Ldap(directory) => {
                     let found = directory.attributes_of(person.name.as_str()).await;
-                    whole(found.inspect_err(|_| self.pause())?)
+                    match found {
+                        Ok(attributes) => whole(attributes),
+                        Err(AttributeLookupError::Entry(cause)) => return Err(cause),
+                        Err(AttributeLookupError::Outage(cause)) => {
+                            self.pause();
+                            return Err(cause);
+                        }
+                    }
                 }
             };
             answer.attributes = normalize(self.taken(answer.attributes));

@@ -337,7 +337,7 @@ impl LdapAuthenticator {
     /// # Errors
     /// The directory cannot be asked, or several entries have this name.
     #[boxed]
-    pub async fn attributes_of(&self, id: &str) -> Result<Attributes, String> {
+    pub async fn attributes_of(&self, id: &str) -> Result<Attributes, AttributeLookupError> {
         match self.directory.look_up(&to_nfc(id)).await {
             // A directory may treat different names as equal, so the name of the entry is compared here.
             Ok(UserLookup::Found(person)) if !self.is_named(&person.entry, id) => {
@@ -345,10 +345,13 @@ impl LdapAuthenticator {
             }
             Ok(UserLookup::Found(person)) => Ok(self.attributes_in(&person)),
             Ok(UserLookup::NotFound) => Ok(Attributes::new()),
-            Ok(UserLookup::Ambiguous) => {
-                Err("several entries match one user name: narrow base or filter".to_owned())
+            Ok(UserLookup::Ambiguous) => Err(AttributeLookupError::Entry(
+                "several entries match one user name: narrow base or filter".to_owned(),
+            )),
+            Err(error @ castor_ldap::LdapError::IncompleteAttribute { .. }) => {
+                Err(AttributeLookupError::Entry(error.to_string()))
             }
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(AttributeLookupError::Outage(error.to_string())),
         }
     }
 
@@ -404,6 +407,15 @@ impl LdapAuthenticator {
             Verdict::Rejected(rejection)
         }
     }
+}
+
+/// Why a directory returned no attributes. The text is for the log.
+#[derive(Debug)]
+pub enum AttributeLookupError {
+    /// The problem affects only this user.
+    Entry(String),
+    /// The directory is unavailable.
+    Outage(String),
 }
 
 impl Authenticator for LdapAuthenticator {

@@ -196,6 +196,37 @@ async fn expired_certificate_or_wrong_host_name_is_refused() {
     }
 }
 
+/// The mock returns the first range of `memberOf` for the user search and for a request from 0, and else `next_range`.
+async fn start_range_server(next_range: Option<&'static str>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut buffer = [0; 4096];
+            for message_id in 1..128 {
+                let Ok(length @ 1..) = stream.read(&mut buffer).await else {
+                    break;
+                };
+                let request = String::from_utf8_lossy(&buffer[..length]);
+                let is_first = !request.contains("range=") || request.contains("range=0-");
+                let range = if is_first {
+                    Some("memberOf;range=0-0")
+                } else {
+                    next_range
+                };
+                let entry = range.map(|range| entry_with_attribute(message_id, range, "ada"));
+                let mut done = SEARCH_DONE.to_vec();
+                done[4] = message_id;
+                stream
+                    .write_all(&[entry.unwrap_or_default(), done].concat())
+                    .await
+                    .unwrap();
+            }
+        }
+    });
+    address
+}
+
 /// A rule that denies a group must see all of `memberOf`.
 #[tokio::test]
 async fn truncated_ranged_attribute_fails_the_lookup() {
@@ -208,26 +239,12 @@ async fn truncated_ranged_attribute_fails_the_lookup() {
         // The server repeats this range without end.
         (Some("memberOf;range=1-1"), false),
     ] {
-        let respond = move |index: usize| {
-            let message_id = u8::try_from(index + 2).unwrap_or(0);
-            let range = if index == 0 {
-                Some("memberOf;range=0-0")
-            } else {
-                next_range
-            };
-            let entry = range.map(|range| entry_with_attribute(message_id, range, "ada"));
-            let mut done = SEARCH_DONE.to_vec();
-            done[4] = message_id;
-            Some([entry.unwrap_or_default(), done].concat())
-        };
-        let mut settings = settings(
-            start_mock_server(respond).await,
-            TlsMode::Plain,
-            &tls_without_roots().into(),
-        );
+        let address = start_range_server(next_range).await;
+        let mut settings = settings(address, TlsMode::Plain, &tls_without_roots().into());
         settings.user_search.bases.push("dc=example".to_owned());
-        settings.account = account("cn=castor");
-        match Directory::new(settings).look_up("ada").await {
+        let directory = Directory::new(settings);
+        assert!(directory.has_user("ada").await.unwrap());
+        match directory.look_up("ada").await {
             Ok(UserLookup::Found(user)) if is_complete => {
                 assert_eq!(user.entry.values("memberOf").len(), 2)
             }
