@@ -1,7 +1,6 @@
 //! Search filters with placeholders, parsed once with the configuration (RFC 4515).
 //!
-//! A name is inserted as a value and never as text, so no character in it has a special meaning, and nothing has to
-//! be escaped.
+//! Placeholders are substituted after parsing, so their values need no escaping.
 
 use crate::ber::{BerWriter, OCTET_STRING, SEQUENCE};
 
@@ -16,6 +15,17 @@ const LESS_OR_EQUAL: u8 = 0xa6;
 const PRESENT: u8 = 0x87;
 const APPROX_MATCH: u8 = 0xa8;
 const EXTENSIBLE_MATCH: u8 = 0xa9;
+
+// The tags of `SubstringFilter`.
+const INITIAL: u8 = 0x80;
+const ANY: u8 = 0x81;
+const FINAL: u8 = 0x82;
+
+// The tags of `MatchingRuleAssertion`.
+const MATCHING_RULE: u8 = 0x81;
+const ATTRIBUTE_TYPE: u8 = 0x82;
+const MATCH_VALUE: u8 = 0x83;
+const DN_ATTRIBUTES: u8 = 0x84;
 
 /// Bounds the recursion of the parser.
 const MAX_DEPTH: usize = 16;
@@ -178,9 +188,9 @@ impl Filter {
                     let last = parts.len().saturating_sub(1);
                     for (index, part) in parts.iter().enumerate().filter(|(_, p)| !p.is_empty()) {
                         let tag = match index {
-                            0 => 0x80,
-                            _ if index == last => 0x82,
-                            _ => 0x81,
+                            0 => INITIAL,
+                            _ if index == last => FINAL,
+                            _ => ANY,
                         };
                         out.put(tag, &text(part));
                     }
@@ -193,14 +203,14 @@ impl Filter {
                 dn_attributes,
             } => out.constructed(EXTENSIBLE_MATCH, |out| {
                 if let Some(rule) = rule {
-                    out.put(0x81, rule.as_bytes());
+                    out.put(MATCHING_RULE, rule.as_bytes());
                 }
                 if let Some(attribute) = attribute {
-                    out.put(0x82, attribute.as_bytes());
+                    out.put(ATTRIBUTE_TYPE, attribute.as_bytes());
                 }
-                out.put(0x83, &text(value));
+                out.put(MATCH_VALUE, &text(value));
                 if *dn_attributes {
-                    out.put(0x84, &[0xff]);
+                    out.put(DN_ATTRIBUTES, &[0xff]);
                 }
             }),
         }

@@ -165,10 +165,10 @@ impl Connection {
 
     async fn start_tls(&mut self) -> Result<(), LdapError> {
         let message_id = self.next_message_id();
-        let outcome = self
+        let result = self
             .send_request(message_id, &message::encode_start_tls(message_id))
             .await?;
-        self.require_success(outcome, "StartTLS").map(|_| ())
+        self.require_success(result, "StartTLS").map(|_| ())
     }
 
     fn next_message_id(&mut self) -> i32 {
@@ -231,7 +231,10 @@ impl Connection {
             .min(self.limits.operation_timeout);
         self.run_with_timeout(limit, "the root DSE query", async |this| {
             let message_id = this.next_message_id();
-            let (match_all, no_attributes) = (FilterTemplate::match_all(), ["1.1".to_owned()]);
+            let (match_all, no_attributes) = (
+                FilterTemplate::match_all(),
+                [message::NO_ATTRIBUTES.to_owned()],
+            );
             let search = root_dse_search(&match_all, &no_attributes);
             this.write(&message::encode_search(message_id, &search))
                 .await?;
@@ -278,27 +281,27 @@ impl Connection {
         name: &str,
         password: &Zeroizing<String>,
     ) -> Result<(), LdapError> {
-        let outcome = self.bind(name, password).await?;
-        self.require_success(outcome, "the bind as bind_dn")
+        let result = self.bind(name, password).await?;
+        self.require_success(result, "the bind as bind_dn")
             .map(|_| ())
     }
 
     pub(crate) async fn who_am_i(&mut self) -> Result<BoundIdentity, LdapError> {
-        let outcome = self.run_operation("the whoami request", async |this| {
+        let result = self.run_operation("the whoami request", async |this| {
             let message_id = this.next_message_id();
             this.send_request(message_id, &message::encode_who_am_i(message_id))
                 .await
         });
-        let outcome = outcome.await?;
+        let result = result.await?;
         // Samba does not support this operation.
-        if outcome.code == result_code::PROTOCOL_ERROR {
+        if result.code == result_code::PROTOCOL_ERROR {
             let sids = self.read_token_groups().await?;
             if !sids.is_empty() {
                 return Ok(BoundIdentity::Sids(sids));
             }
         }
-        let outcome = self.require_success(outcome, "the whoami request")?;
-        let name = outcome.value.unwrap_or_default();
+        let result = self.require_success(result, "the whoami request")?;
+        let name = result.value.unwrap_or_default();
         Ok(BoundIdentity::AuthzId(
             String::from_utf8_lossy(&name).into_owned(),
         ))
@@ -361,11 +364,11 @@ impl Connection {
                     0 => this.limits.max_entries,
                     max_entries => max_entries.into(),
                 };
-                let outcome = match this
+                let result = match this
                     .read_entries(message_id, max_entries, &mut found)
                     .await?
                 {
-                    Some(outcome) => outcome,
+                    Some(result) => result,
                     // Samba ignores the size limit. The other entries remain unread, so the connection cannot be
                     // reused.
                     None if search.size_limit > 0 => {
@@ -376,15 +379,15 @@ impl Connection {
                         return Err(this.invalid_response("the search returned too many entries"));
                     }
                 };
-                match outcome.code {
+                match result.code {
                     result_code::SIZE_LIMIT_EXCEEDED
                         if search.size_limit > 0 && found.len() == max_entries =>
                     {
                         return Ok(found);
                     }
-                    _ => drop(this.require_success(outcome.clone(), "a search")?),
+                    _ => drop(this.require_success(result.clone(), "a search")?),
                 }
-                match outcome.next_page() {
+                match result.next_page() {
                     Some(next) => cookie = next,
                     None => return Ok(found),
                 }
@@ -405,29 +408,29 @@ impl Connection {
                 Response::Entry(entry) if found.len() < max_entries => found.push(entry),
                 Response::Entry(_) => return Ok(None),
                 Response::Reference => {}
-                Response::Done(outcome) => return Ok(Some(outcome)),
+                Response::Done(result) => return Ok(Some(result)),
             }
         }
     }
 
     fn require_success(
         &self,
-        outcome: LdapResult,
+        result: LdapResult,
         operation: &'static str,
     ) -> Result<LdapResult, LdapError> {
-        if outcome.code == result_code::SUCCESS {
-            return Ok(outcome);
+        if result.code == result_code::SUCCESS {
+            return Ok(result);
         }
-        Err(self.refusal_error(&outcome, operation))
+        Err(self.refusal_error(&result, operation))
     }
 
-    pub(crate) fn refusal_error(&self, outcome: &LdapResult, operation: &'static str) -> LdapError {
+    pub(crate) fn refusal_error(&self, result: &LdapResult, operation: &'static str) -> LdapError {
         LdapError::Refused {
             server: self.server_state.server.to_string(),
             operation,
-            code: outcome.code,
-            diagnostic: format_diagnostic(&outcome.diagnostic),
-            remedy: remedy(outcome.code),
+            code: result.code,
+            diagnostic: format_diagnostic(&result.diagnostic),
+            remedy: remedy(result.code),
         }
     }
 
@@ -438,7 +441,7 @@ impl Connection {
     ) -> Result<LdapResult, LdapError> {
         self.write(request).await?;
         match self.read(message_id).await? {
-            Response::Done(outcome) => Ok(outcome),
+            Response::Done(result) => Ok(result),
             Response::Entry(_) | Response::Reference => {
                 Err(self.invalid_response("unexpected response type"))
             }
@@ -479,7 +482,7 @@ impl Connection {
                 Ok(response)
             }
             // The Notice of Disconnection has message ID 0 (RFC 4511, section 4.4.1).
-            Ok((0, Response::Done(notice))) => Err(self.closed_error(&notice.diagnostic)),
+            Ok((0, Response::Done(warning))) => Err(self.closed_error(&warning.diagnostic)),
             Ok(_) => Err(self.invalid_response("the response is for another request")),
             Err(ber::DecodeError) => Err(self.invalid_response("the response is not valid LDAP")),
         }

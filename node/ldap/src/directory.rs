@@ -67,7 +67,7 @@ pub struct DirectorySettings {
     pub tls: Arc<ClientConfig>,
     /// Limits for each connection.
     pub limits: ConnectionLimits,
-    /// Without a search account, searches are anonymous.
+    /// Without a search account, searches are anonymous, or run as the user with `direct_bind`.
     pub account: Option<SearchAccount>,
     /// How to find a user's entry.
     pub user_search: UserSearch,
@@ -109,26 +109,27 @@ pub enum AuthenticationResult {
     /// The credentials are valid.
     Accepted(Box<LdapUser>, Option<ExpiryWarning>),
     /// The server rejected the bind.
-    Refused(BindRejection),
+    Rejected(BindRejection),
     /// No entry matches the user name.
     NotFound,
-    /// The user name matches more than one entry.
+    /// The user name matches more than one entry, or the entry is not the bound identity.
     Ambiguous,
 }
 
 /// Allows one retry of a search after a transient error.
 #[derive(Default)]
 struct SearchRetry {
-    is_used: bool,
+    has_failed_once: bool,
 }
 
 impl SearchRetry {
     fn should_retry(&mut self, error: &LdapError, pool: &Pool) -> bool {
         // Without another server, a retry after a timeout would only double the delay.
         let is_timeout = matches!(error, LdapError::OperationTimeout { .. });
-        let should_retry =
-            error.is_transient() && !self.is_used && (!is_timeout || pool.has_available_server());
-        self.is_used = true;
+        let should_retry = error.is_transient()
+            && !self.has_failed_once
+            && (!is_timeout || pool.has_available_server());
+        self.has_failed_once = true;
         if should_retry {
             tracing::warn!(%error, "a search is repeated on another connection");
         }
@@ -190,8 +191,8 @@ impl Directory {
 
     /// The time since the search account's password was rejected, if that was the result of the last connection
     /// attempt.
-    pub fn time_since_bind_failure(&self) -> Option<Duration> {
-        self.0.search_pool.time_since_bind_failure()
+    pub fn time_since_search_account_rejected(&self) -> Option<Duration> {
+        self.0.search_pool.time_since_search_account_rejected()
     }
 
     /// Whether users can be looked up without their password.
@@ -366,7 +367,7 @@ impl Directory {
     /// Checks a password with at most one bind, because each failed bind brings the account closer to a lockout.
     ///
     /// # Errors
-    /// The server is unavailable or did not check the password. This is not a failed login.
+    /// A bind or search failed. The password may have been checked.
     pub async fn authenticate(
         &self,
         user: &str,
@@ -395,13 +396,13 @@ impl Directory {
             UserLookup::Found(ldap_user) => ldap_user,
         };
         let mut connection = self.0.bind_pool.get().await?;
-        let notice = match bind(&mut connection, &ldap_user.entry.dn, password).await? {
-            Ok(notice) => notice,
-            Err(refusal) => return Ok(AuthenticationResult::Refused(refusal)),
+        let warning = match bind(&mut connection, &ldap_user.entry.dn, password).await? {
+            Ok(warning) => warning,
+            Err(rejection) => return Ok(AuthenticationResult::Rejected(rejection)),
         };
         drop(connection);
         self.load_details(user, &mut ldap_user).await?;
-        Ok(AuthenticationResult::Accepted(ldap_user, notice))
+        Ok(AuthenticationResult::Accepted(ldap_user, warning))
     }
 
     /// Binds with a name built from the user name, and then reads the entry. Without a search account, the search runs
@@ -413,18 +414,18 @@ impl Directory {
         password: &Zeroizing<String>,
     ) -> Result<AuthenticationResult, LdapError> {
         let mut connection = self.0.bind_pool.get().await?;
-        let notice = match bind(&mut connection, name, password).await? {
-            Ok(notice) => notice,
-            Err(refusal) => {
+        let warning = match bind(&mut connection, name, password).await? {
+            Ok(warning) => warning,
+            Err(rejection) => {
                 drop(connection);
                 // The next account source may be tried only if the user does not exist here.
-                let is_unknown = refusal.reason == RejectionReason::WrongPassword
+                let is_unknown = rejection.reason == RejectionReason::WrongPassword
                     && self.0.can_search
                     && self.find(user).await? == UserLookup::NotFound;
                 return Ok(if is_unknown {
                     AuthenticationResult::NotFound
                 } else {
-                    AuthenticationResult::Refused(refusal)
+                    AuthenticationResult::Rejected(rejection)
                 });
             }
         };
@@ -446,7 +447,7 @@ impl Directory {
         };
         Ok(match found {
             UserLookup::Found(ldap_user) if is_bound_as(&bound, &ldap_user.entry) => {
-                AuthenticationResult::Accepted(ldap_user, notice)
+                AuthenticationResult::Accepted(ldap_user, warning)
             }
             // The bind and the search resolved the name to different users.
             UserLookup::Found(_) | UserLookup::Ambiguous => AuthenticationResult::Ambiguous,
@@ -479,11 +480,11 @@ async fn bind(
     name: &str,
     password: &Zeroizing<String>,
 ) -> Result<Result<Option<ExpiryWarning>, BindRejection>, LdapError> {
-    let outcome = connection.bind(name, password).await?;
-    match state::classify_bind(&outcome) {
-        BindStatus::Accepted(notice) => Ok(Ok(notice)),
-        BindStatus::Refused(refusal) => Ok(Err(refusal)),
-        BindStatus::Unknown => Err(connection.refusal_error(&outcome, "a login")),
+    let result = connection.bind(name, password).await?;
+    match state::classify_bind(&result) {
+        BindStatus::Accepted(warning) => Ok(Ok(warning)),
+        BindStatus::Rejected(rejection) => Ok(Err(rejection)),
+        BindStatus::Unknown => Err(connection.refusal_error(&result, "a login")),
     }
 }
 
@@ -549,10 +550,10 @@ mod tests {
         };
         let (ada, eva, domain_users) = (sid([0x4f, 4]), sid([0x50, 4]), sid([1, 2]));
         let bound = BoundIdentity::Sids(vec![ada.clone(), domain_users.clone()]);
-        let ldap_user = ("userAccountControl".to_owned(), vec![b"512".to_vec()]);
+        let account_control = ("userAccountControl".to_owned(), vec![b"512".to_vec()]);
         for (object_sid, state, is_ada) in [
-            (ada.clone(), Some(ldap_user.clone()), true),
-            (eva, Some(ldap_user), false),
+            (ada.clone(), Some(account_control.clone()), true),
+            (eva, Some(account_control), false),
             (domain_users, None, false),
         ] {
             let sid = ("objectSid".to_owned(), vec![object_sid]);

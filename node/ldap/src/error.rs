@@ -79,7 +79,7 @@ pub enum LdapError {
         /// Advice with a leading semicolon, or empty.
         remedy: &'static str,
     },
-    /// The operations of a request together exceeded its timeout.
+    /// A whole lookup, login or password change timed out.
     #[error("the directory takes too long to answer; find out why, or raise answer_time")]
     RequestTimeout,
     /// No connection of the named pool became free in time.

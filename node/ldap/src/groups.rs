@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::connection::Connection;
 use crate::error::LdapError;
-use crate::message::{Scope, SearchRequest};
+use crate::message::{NO_ATTRIBUTES, Scope, SearchRequest};
 use castor_ldap_syntax::dn::normalize;
 use castor_ldap_syntax::filter::{FilterTemplate, FilterValues};
 
@@ -19,31 +19,31 @@ pub struct GroupSearch {
     /// The filter for groups that have `{dn}` or `{user}` as a member.
     pub filter: FilterTemplate,
     /// The attribute that holds the group name, such as `cn`. If empty, the DN is the name.
-    pub attribute: String,
+    pub name_attribute: String,
     /// The membership attribute, used to resolve nested groups.
-    pub member: String,
+    pub member_attribute: String,
     /// The maximum nesting depth.
-    pub nested: u8,
+    pub max_depth: u8,
 }
 
 impl GroupSearch {
-    /// Returns the names of all groups of a user. A search that exceeds the connection limits fails, because access
-    /// rules must see every group.
+    /// Returns the names of a user's groups, up to `max_depth`. A search that exceeds the connection limits fails,
+    /// because access rules must not see a partial list.
     pub(crate) async fn find_groups(
         &self,
         connection: &mut Connection,
         values: FilterValues<'_>,
     ) -> Result<Vec<Vec<u8>>, LdapError> {
-        let attributes = [if self.attribute.is_empty() {
-            "1.1"
+        let attributes = [if self.name_attribute.is_empty() {
+            NO_ATTRIBUTES
         } else {
-            &self.attribute
+            &self.name_attribute
         }
         .to_owned()];
         let mut seen = BTreeSet::new();
         let mut names = Vec::new();
         let mut filter = self.filter.clone();
-        for _ in 0..=self.nested {
+        for _ in 0..=self.max_depth {
             let search = SearchRequest {
                 base: &self.base,
                 scope: Scope::Subtree,
@@ -57,10 +57,10 @@ impl GroupSearch {
             let found = connection.search(&search).await;
             for group in found.map_err(LdapError::in_group_search)? {
                 if seen.insert(normalize(&group.dn)) {
-                    if self.attribute.is_empty() {
+                    if self.name_attribute.is_empty() {
                         names.push(group.dn.clone().into_bytes());
                     } else {
-                        names.extend(group.values(&self.attribute).iter().cloned());
+                        names.extend(group.values(&self.name_attribute).iter().cloned());
                     }
                     new_group_dns.push(group.dn.into_bytes());
                 }
@@ -69,7 +69,7 @@ impl GroupSearch {
                 break;
             }
             // One search finds all groups of a level.
-            filter = FilterTemplate::any_of(&self.member, new_group_dns.into_iter());
+            filter = FilterTemplate::any_of(&self.member_attribute, new_group_dns.into_iter());
         }
         names.sort();
         names.dedup();

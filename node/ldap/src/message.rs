@@ -18,6 +18,9 @@ const WHO_AM_I_OID: &str = "1.3.6.1.4.1.4203.1.11.3";
 /// Password modify (RFC 3062).
 const PASSWORD_MODIFY_OID: &str = "1.3.6.1.4.1.4203.1.11.1";
 
+/// The attribute selector that requests only DNs.
+pub(crate) const NO_ATTRIBUTES: &str = "1.1";
+
 const MAX_DIAGNOSTIC_CHARS: usize = 1_000;
 
 /// Capacity for tags, lengths and controls. A reallocation would leave a copy of a password in memory.
@@ -379,10 +382,10 @@ mod tests {
             0x30, 0x11, 0x02, 0x01, 0x02, 0x61, 0x0c, 0x0a, 0x01, 0x31, 0x04, 0x00, 0x04, 0x05,
             b'w', b'r', b'o', b'n', b'g',
         ];
-        let Ok((2, Response::Done(outcome))) = decode(&done) else {
+        let Ok((2, Response::Done(result))) = decode(&done) else {
             panic!("not read");
         };
-        assert_eq!((outcome.code, outcome.diagnostic.as_str()), (49, "wrong"));
+        assert_eq!((result.code, result.diagnostic.as_str()), (49, "wrong"));
         for cut in 0..done.len() {
             assert!(decode(&done[..cut]).is_err(), "{cut}");
         }

@@ -163,22 +163,22 @@ async fn verify_old_password(
     name: &str,
     old: &Zeroizing<String>,
 ) -> Result<Option<ChangeActor>, LdapError> {
-    let outcome = connection.bind(name, old).await?;
-    match state::classify_bind(&outcome) {
+    let result = connection.bind(name, old).await?;
+    match state::classify_bind(&result) {
         BindStatus::Accepted(_) => Ok(Some(ChangeActor::User)),
-        BindStatus::Refused(refusal) => {
+        BindStatus::Rejected(rejection) => {
             let must_change = matches!(
-                refusal.reason,
+                rejection.reason,
                 RejectionReason::PasswordExpired | RejectionReason::MustChange
             );
             Ok(
-                (refusal.is_password_verified && must_change).then_some(match outcome.code {
+                (rejection.is_password_verified && must_change).then_some(match result.code {
                     result_code::SUCCESS => ChangeActor::User,
                     _ => ChangeActor::SearchAccount,
                 }),
             )
         }
-        BindStatus::Unknown => Err(connection.refusal_error(&outcome, "a login")),
+        BindStatus::Unknown => Err(connection.refusal_error(&result, "a login")),
     }
 }
 
@@ -189,7 +189,7 @@ async fn write_password(
     old: &Zeroizing<String>,
     new: &Zeroizing<String>,
 ) -> Result<PasswordChangeResult, LdapError> {
-    let outcome = match entry {
+    let result = match entry {
         Some(entry) if is_active_directory(entry) => {
             let (old, new) = (encode_unicode_pwd(old), encode_unicode_pwd(new));
             let changed = connection.replace_value(&entry.dn, "unicodePwd", &old, &new);
@@ -200,8 +200,7 @@ async fn write_password(
             connection.modify_password(dn, old, new).await?
         }
     };
-    classify_change(&outcome)
-        .ok_or_else(|| connection.refusal_error(&outcome, "the password change"))
+    classify_change(&result).ok_or_else(|| connection.refusal_error(&result, "the password change"))
 }
 
 /// Active Directory needs a change of `unicodePwd`; it does not support Password Modify.
@@ -239,8 +238,8 @@ const ACCESS_REMEDY: &str =
     "; allow users to change their own password, and bind_dn to change expired ones";
 
 /// Returns `None` if the server did not check the password.
-fn classify_change(outcome: &LdapResult) -> Option<PasswordChangeResult> {
-    let text = outcome.diagnostic.to_lowercase();
+fn classify_change(result: &LdapResult) -> Option<PasswordChangeResult> {
+    let text = result.diagnostic.to_lowercase();
     let violation = || {
         let found = VIOLATION_MESSAGES
             .iter()
@@ -248,8 +247,8 @@ fn classify_change(outcome: &LdapResult) -> Option<PasswordChangeResult> {
         found.map_or(PasswordViolation::TooSimple, |(_, violation)| *violation)
     };
     let not_permitted = |remedy: &str| {
-        let text = format_diagnostic(&outcome.diagnostic);
-        PasswordChangeResult::NotPermitted(format!("code {}{text}{remedy}", outcome.code))
+        let text = format_diagnostic(&result.diagnostic);
+        PasswordChangeResult::NotPermitted(format!("code {}{text}{remedy}", result.code))
     };
     // Active Directory's diagnostic starts with a Windows error code: wrong password (56), lockout (775), policy
     // violation (52d) or access denied (5). Samba sends no code for the last one.
@@ -259,7 +258,7 @@ fn classify_change(outcome: &LdapResult) -> Option<PasswordChangeResult> {
         Some("00000005" | "error in module acl") => return Some(not_permitted(ACCESS_REMEDY)),
         _ => {}
     }
-    Some(match (outcome.code, state::policy_error(outcome)) {
+    Some(match (result.code, state::policy_error(result)) {
         (result_code::SUCCESS, _) => PasswordChangeResult::Changed,
         (_, Some(policy_error::ACCOUNT_LOCKED)) | (result_code::INVALID_CREDENTIALS, _) => {
             PasswordChangeResult::InvalidCredentials

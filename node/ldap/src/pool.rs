@@ -187,7 +187,7 @@ impl Pool {
         })
     }
 
-    pub(crate) fn time_since_bind_failure(&self) -> Option<Duration> {
+    pub(crate) fn time_since_search_account_rejected(&self) -> Option<Duration> {
         let bind_failure = &self.inner.manager().bind_failure;
         let bind_failure = bind_failure.lock().unwrap_or_else(PoisonError::into_inner);
         bind_failure.as_ref().map(|(since, _)| since.elapsed())

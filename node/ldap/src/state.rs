@@ -60,7 +60,7 @@ pub enum BindStatus {
     /// The user may log in.
     Accepted(Option<ExpiryWarning>),
     /// The user may not log in.
-    Refused(BindRejection),
+    Rejected(BindRejection),
     /// The server did not check the password. This is not a failed login.
     Unknown,
 }
@@ -148,8 +148,8 @@ fn decode_policy(value: &[u8]) -> Option<PolicyResponse> {
     Some(policy)
 }
 
-pub(crate) fn policy_error(outcome: &LdapResult) -> Option<i64> {
-    outcome
+pub(crate) fn policy_error(result: &LdapResult) -> Option<i64> {
+    result
         .control(PASSWORD_POLICY_OID)
         .and_then(decode_policy)?
         .error
@@ -175,29 +175,29 @@ pub fn is_disabled(entry: &Entry) -> bool {
 }
 
 /// Interprets the result of a bind with a non-empty password.
-pub fn classify_bind(outcome: &LdapResult) -> BindStatus {
-    let policy = outcome
+pub fn classify_bind(result: &LdapResult) -> BindStatus {
+    let policy = result
         .control(PASSWORD_POLICY_OID)
         .and_then(decode_policy)
         .unwrap_or_default();
-    let rejection = |reason, is_password_verified| {
-        BindStatus::Refused(BindRejection {
+    let reject = |reason, is_password_verified| {
+        BindStatus::Rejected(BindRejection {
             reason,
             is_password_verified,
         })
     };
-    match outcome.code {
+    match result.code {
         result_code::SUCCESS if policy.error == Some(policy_error::CHANGE_AFTER_RESET) => {
-            rejection(RejectionReason::MustChange, true)
+            reject(RejectionReason::MustChange, true)
         }
         result_code::SUCCESS
-            if outcome.control(PASSWORD_EXPIRED_OID).is_some() && policy.grace_logins.is_none() =>
+            if result.control(PASSWORD_EXPIRED_OID).is_some() && policy.grace_logins.is_none() =>
         {
-            rejection(RejectionReason::MustChange, true)
+            reject(RejectionReason::MustChange, true)
         }
         result_code::SUCCESS => {
             let seconds = || {
-                let text = std::str::from_utf8(outcome.control(PASSWORD_EXPIRING_OID)?).ok()?;
+                let text = std::str::from_utf8(result.control(PASSWORD_EXPIRING_OID)?).ok()?;
                 text.trim().parse().ok()
             };
             let grace_logins = policy.grace_logins.map(ExpiryWarning::GraceLogins);
@@ -210,38 +210,36 @@ pub fn classify_bind(outcome: &LdapResult) -> BindStatus {
             BindStatus::Accepted(grace_logins.or_else(expires))
         }
         result_code::INVALID_CREDENTIALS => match (
-            parse_ad_error(&outcome.diagnostic),
-            match_diagnostic(&outcome.diagnostic),
+            parse_ad_error(&result.diagnostic),
+            match_diagnostic(&result.diagnostic),
         ) {
-            (Some(rejection), _) => BindStatus::Refused(rejection),
+            (Some(rejection), _) => BindStatus::Rejected(rejection),
             // Checked before the controls, because FreeIPA sends them without having checked the
             // password.
-            (None, Some(reason)) => rejection(reason, false),
+            (None, Some(reason)) => reject(reason, false),
             (None, None) => match policy.error {
                 Some(policy_error::PASSWORD_EXPIRED) => {
-                    rejection(RejectionReason::PasswordExpired, true)
+                    reject(RejectionReason::PasswordExpired, true)
                 }
-                Some(policy_error::ACCOUNT_LOCKED) => rejection(RejectionReason::Locked, false),
-                Some(policy_error::CHANGE_AFTER_RESET) => {
-                    rejection(RejectionReason::MustChange, true)
+                Some(policy_error::ACCOUNT_LOCKED) => reject(RejectionReason::Locked, false),
+                Some(policy_error::CHANGE_AFTER_RESET) => reject(RejectionReason::MustChange, true),
+                _ if result.diagnostic.contains("password expired!") => {
+                    reject(RejectionReason::PasswordExpired, true)
                 }
-                _ if outcome.diagnostic.contains("password expired!") => {
-                    rejection(RejectionReason::PasswordExpired, true)
-                }
-                _ => rejection(RejectionReason::WrongPassword, false),
+                _ => reject(RejectionReason::WrongPassword, false),
             },
         },
         // Some servers return this for an unknown user.
-        result_code::NO_SUCH_OBJECT => rejection(RejectionReason::WrongPassword, false),
-        result_code::CONSTRAINT_VIOLATION => rejection(RejectionReason::Locked, false),
+        result_code::NO_SUCH_OBJECT => reject(RejectionReason::WrongPassword, false),
+        result_code::CONSTRAINT_VIOLATION => reject(RejectionReason::Locked, false),
         result_code::INAPPROPRIATE_AUTHENTICATION | result_code::UNWILLING_TO_PERFORM => {
-            match classify_unwilling(&outcome.diagnostic) {
+            match classify_unwilling(&result.diagnostic) {
                 Some(RejectionReason::NotAllowed)
-                    if outcome.code == result_code::INAPPROPRIATE_AUTHENTICATION =>
+                    if result.code == result_code::INAPPROPRIATE_AUTHENTICATION =>
                 {
-                    rejection(RejectionReason::NoPassword, false)
+                    reject(RejectionReason::NoPassword, false)
                 }
-                Some(reason) => rejection(reason, false),
+                Some(reason) => reject(reason, false),
                 None => BindStatus::Unknown,
             }
         }
@@ -314,8 +312,8 @@ mod tests {
         })
     }
 
-    fn rejection(reason: RejectionReason, is_password_verified: bool) -> BindStatus {
-        BindStatus::Refused(BindRejection {
+    fn reject(reason: RejectionReason, is_password_verified: bool) -> BindStatus {
+        BindStatus::Rejected(BindRejection {
             reason,
             is_password_verified,
         })
@@ -338,23 +336,23 @@ mod tests {
         );
         assert_eq!(
             with(0, &[0x30, 3, 0x81, 1, 2]),
-            rejection(RejectionReason::MustChange, true)
+            reject(RejectionReason::MustChange, true)
         );
         assert_eq!(
             with(49, &[0x30, 3, 0x81, 1, 0]),
-            rejection(RejectionReason::PasswordExpired, true)
+            reject(RejectionReason::PasswordExpired, true)
         );
         assert_eq!(
             with(49, &[0x30, 3, 0x81, 1, 1]),
-            rejection(RejectionReason::Locked, false)
+            reject(RejectionReason::Locked, false)
         );
         assert_eq!(
             with(49, &[0x30, 0]),
-            rejection(RejectionReason::WrongPassword, false)
+            reject(RejectionReason::WrongPassword, false)
         );
         assert_eq!(
             with(49, &[0xff, 9]),
-            rejection(RejectionReason::WrongPassword, false)
+            reject(RejectionReason::WrongPassword, false)
         );
     }
 
@@ -376,7 +374,7 @@ mod tests {
             );
             assert_eq!(
                 classify(49, &diagnostic, &[]),
-                rejection(reason, is_password_verified),
+                reject(reason, is_password_verified),
                 "{data}"
             );
         }
@@ -387,11 +385,11 @@ mod tests {
         let expired: &[(&str, &[u8])] = &[(PASSWORD_EXPIRED_OID, b"0")];
         assert_eq!(
             classify(0, "", expired),
-            rejection(RejectionReason::MustChange, true)
+            reject(RejectionReason::MustChange, true)
         );
         assert_eq!(
             classify(49, "password expired!", expired),
-            rejection(RejectionReason::PasswordExpired, true)
+            reject(RejectionReason::PasswordExpired, true)
         );
         // FreeIPA sends these without having checked the password.
         let policy: &[(&str, &[u8])] = &[
@@ -400,11 +398,11 @@ mod tests {
         ];
         assert_eq!(
             classify(49, "Password is expired.", policy),
-            rejection(RejectionReason::PasswordExpired, false)
+            reject(RejectionReason::PasswordExpired, false)
         );
         assert_eq!(
             classify(49, "", expired),
-            rejection(RejectionReason::WrongPassword, false)
+            reject(RejectionReason::WrongPassword, false)
         );
         assert_eq!(
             classify(0, "", &[(PASSWORD_EXPIRING_OID, b"86400")]),
@@ -476,7 +474,7 @@ mod tests {
         ] {
             assert_eq!(
                 classify(code, diagnostic, &[]),
-                rejection(reason, false),
+                reject(reason, false),
                 "{diagnostic}"
             );
         }

@@ -179,7 +179,7 @@ impl LdapAuthenticator {
 
     /// Whether the node may ask by itself, and not only for somebody who signs in.
     pub fn may_ask(&self) -> bool {
-        let refused = self.directory.time_since_bind_failure();
+        let refused = self.directory.time_since_search_account_rejected();
         refused.is_none_or(|since| since >= REFUSED_PAUSE)
     }
 
@@ -433,7 +433,7 @@ impl Authenticator for LdapAuthenticator {
             let user = to_nfc(credential.username());
             let password = composed_secret(credential.password());
             let answer = self.directory.authenticate(&user, &password).await;
-            if let Ok(AuthenticationResult::Accepted(..) | AuthenticationResult::Refused(_)) =
+            if let Ok(AuthenticationResult::Accepted(..) | AuthenticationResult::Rejected(_)) =
                 answer
             {
                 self.judges.store(true, Ordering::Relaxed);
@@ -442,7 +442,7 @@ impl Authenticator for LdapAuthenticator {
                 Ok(AuthenticationResult::Accepted(person, notice)) => {
                     self.accepted(&person, notice, &user)
                 }
-                Ok(AuthenticationResult::Refused(refusal)) => self.refused(refusal),
+                Ok(AuthenticationResult::Rejected(refusal)) => self.refused(refusal),
                 Ok(AuthenticationResult::NotFound) => Verdict::Rejected(Rejection::UnknownUser),
                 Ok(AuthenticationResult::Ambiguous) => {
                     // Log reference: logins/user-entry

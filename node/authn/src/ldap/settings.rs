@@ -61,9 +61,9 @@ pub(super) fn groups(settings: &config::Groups) -> Result<GroupSearch, String> {
     Ok(GroupSearch {
         base: settings.base.clone(),
         filter: filter::FilterTemplate::parse(&settings.filter)?,
-        attribute: settings.attribute.clone(),
-        member: "member".to_owned(),
-        nested: settings.nested,
+        name_attribute: settings.attribute.clone(),
+        member_attribute: "member".to_owned(),
+        max_depth: settings.nested,
     })
 }
 

@@ -482,7 +482,7 @@ async fn ask(of: &LdapAuthenticator, name: &str, password: Option<&Zeroizing<Str
                     };
                     (says.to_owned(), !must_change, Some(person))
                 }
-                Ok(AuthenticationResult::Refused(refusal)) => {
+                Ok(AuthenticationResult::Rejected(refusal)) => {
                     let why = rejection_of(refusal.reason).as_str();
                     (format!("refused: {}", in_words(why)), false, None)
                 }

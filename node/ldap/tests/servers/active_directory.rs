@@ -113,7 +113,7 @@ impl Samba {
 }
 
 fn rejection(reason: RejectionReason, is_password_verified: bool) -> AuthenticationResult {
-    AuthenticationResult::Refused(BindRejection {
+    AuthenticationResult::Rejected(BindRejection {
         reason,
         is_password_verified,
     })
@@ -165,9 +165,9 @@ async fn check_user_and_group_search(samba: &Samba) {
     settings.groups = Some(GroupSearch {
         base: DOMAIN.to_owned(),
         filter: filter::FilterTemplate::parse("(member:1.2.840.113556.1.4.1941:={dn})").unwrap(),
-        attribute: "cn".to_owned(),
-        member: "member".to_owned(),
-        nested: 0,
+        name_attribute: "cn".to_owned(),
+        member_attribute: "member".to_owned(),
+        max_depth: 0,
     });
     let directory = Directory::new(settings);
     let two = directory
